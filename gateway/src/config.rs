@@ -18,6 +18,9 @@ pub type Validate =
 /// bounded time.
 pub type ForwardCancel = Arc<dyn Fn(i32, Vec<u8>) -> BoxFuture<'static, ()> + Send + Sync>;
 
+/// Whether a certificate, in DER, is revoked.
+pub type IsRevoked = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
 /// The server's TLS configuration and certificate.
 #[derive(Clone)]
 pub struct TlsIdentity {
@@ -40,6 +43,8 @@ pub struct GatewayConfig {
     pub insecure: bool,
     /// The `pg_hba.conf` rules. Ignored if `insecure`.
     pub rules: HbaRules,
+    /// Checks a client's certificates again after the handshake, once the node has caught up.
+    pub is_revoked: Option<IsRevoked>,
     /// Verifies the tokens of `jwt` and `oauth` rules. It must be configured with their policies.
     pub tokens: Option<Arc<tokens::Verifier>>,
     pub audit: Option<Arc<audit::Log>>,
@@ -98,6 +103,7 @@ impl Default for GatewayConfig {
             tls: None,
             insecure: false,
             rules: HbaRules::default(),
+            is_revoked: None,
             tokens: None,
             audit: None,
             trusted_proxies: Vec::new(),

@@ -17,7 +17,7 @@ use std::str::FromStr;
 use regex::Regex;
 
 pub use self::identity_map::{Mapping, parse_maps};
-pub use self::portable::replace_paths;
+pub use self::portable::{replace_paths, split_own_rules};
 pub use self::token_rule::TokenRule;
 
 const MAXIMUM_WARNINGS: usize = 10;
@@ -215,10 +215,17 @@ impl HbaRules {
         Ok(HbaRules { rules: all_valid(lines)?, mappings: Vec::new() })
     }
 
-    /// Makes the relative paths of the rules start at `folder`.
-    pub fn resolve_paths(&mut self, folder: &Path) {
-        let token_rules = self.rules.iter_mut().filter_map(|rule| rule.token.as_mut());
-        token_rules.for_each(|rule| rule.resolve_paths(folder));
+    /// The files that the token rules name, with their paths as they are written.
+    pub fn key_files(&self) -> impl Iterator<Item = &Path> {
+        self.token_rules().flat_map(TokenRule::files)
+    }
+
+    /// Whether some rule admits clients without any proof of their identity.
+    pub fn trusts_anybody(&self) -> bool {
+        self.usable().any(|rule| {
+            rule.auth_method == Some(AuthMethod::Trust)
+                && rule.client_certificate == ClientCertificate::NotRequired
+        })
     }
 
     /// Fails like [`HbaRules::new`].

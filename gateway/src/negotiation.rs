@@ -49,6 +49,8 @@ pub struct TlsInfo {
     /// client sent none. The inner value is the certificate's common name; it is `None` if the
     /// certificate has no common name or several.
     pub client: Option<Option<String>>,
+    /// The certificates that the client has sent, in DER.
+    pub chain: Vec<Vec<u8>>,
 }
 
 /// A client connection before authentication. Exactly one of `plain` and `stream` is set, except
@@ -67,7 +69,8 @@ impl PendingConnection {
 
     /// Wraps an in-process stream, which counts as encrypted and has no certificates.
     pub fn in_process(stream: Box<dyn ByteStream>) -> PendingConnection {
-        let tls = TlsInfo { scram: ScramServerAuth::new(), name: String::new(), client: None };
+        let scram = ScramServerAuth::new();
+        let tls = TlsInfo { scram, name: String::new(), client: None, chain: Vec::new() };
         PendingConnection { plain: None, stream: Some(stream), tls: Some(tls) }
     }
 
@@ -225,6 +228,8 @@ impl PendingConnection {
         };
         let client =
             connection.peer_certificates().and_then(<[_]>::first).map(|der| common_name(der));
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let chain = chain.iter().map(|der| der.to_vec()).collect();
         self.stream = Some(Box::new(stream));
         if direct && !has_alpn {
             // Without ALPN, this may be a redirected client of another protocol (the ALPACA
@@ -233,7 +238,7 @@ impl PendingConnection {
                 "direct TLS without the ALPN protocol \"postgresql\"",
             ));
         }
-        self.tls = Some(TlsInfo { scram: context.scram.clone(), name, client });
+        self.tls = Some(TlsInfo { scram: context.scram.clone(), name, client, chain });
         Ok(())
     }
 }

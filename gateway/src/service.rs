@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use self::login::establish_session;
+use self::login::{Unconfirmed, establish_session};
 use crate::admission::{Admission, SessionSlot, UnauthenticatedSlot};
 use crate::config::{GatewayConfig, TlsIdentity};
 use crate::error::GatewayError;
@@ -40,7 +40,6 @@ use crate::login_record::LoginRecord;
 use crate::negotiation::{PendingConnection, TlsContext};
 use crate::socket_options;
 use crate::threads::ConnectionThreads;
-use crate::unconfirmed_login::Login;
 
 /// 2000-01-01 UTC in microseconds of the Unix epoch.
 const EPOCH_2000_MICROS: i64 = 946_684_800_000_000;
@@ -62,8 +61,8 @@ enum Phase {
     Closed,
 }
 
-/// The reloadable part of the configuration. A connection uses one version of it for its whole
-/// login.
+/// The reloadable part of the configuration. A connection uses one version of it for its
+/// handshake, and the one that is current after catching up for the rest of its login.
 struct AccessConfig {
     tls: Option<TlsContext>,
     rules: HbaRules,
@@ -314,7 +313,7 @@ async fn handle_connection(
                 (admitted.session.unconfirmed.take(), admitted.session.handle.clone());
             let confirm = async {
                 if let Some(login) = login {
-                    login.confirm(&*shared.directory, &handle).await;
+                    login.confirm(&shared, &handle).await;
                 }
                 std::future::pending::<()>().await;
             };
@@ -349,7 +348,7 @@ async fn expire(record: &LoginRecord, handle: &SessionHandle) {
 struct RegisteredSession {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
-    unconfirmed: Option<Box<Login>>,
+    unconfirmed: Option<Box<Unconfirmed>>,
     _slot: SessionSlot,
 }
 

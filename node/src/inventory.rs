@@ -68,6 +68,7 @@ pub fn refresh(node: &NodeStatus) {
         options: &own.options,
         certificates: node.access.certificates(),
         rules: &node.access.client_access().rules,
+        sharing: node.access.sharing(),
         addresses: &addresses.unwrap_or_default(),
     });
     *own.of_files.lock() = Some([items, subscriptions].concat());

@@ -30,8 +30,8 @@ const PROTECTIONS: [(&str, fn(&NodeStatus) -> Vec<String>); 9] = [
     ("audit_log", |node| Vec::from_iter(node.access.audit.warning())),
     ("audit_role", |node| node.protections.examined.lock().audit_roles.clone()),
     ("access_rules", |node| {
-        let at_restart = node.protections.examined.lock().rule_files.clone();
-        node.access.rule_warnings().into_iter().chain(at_restart).collect()
+        let of_files = node.protections.examined.lock().rule_files.clone();
+        node.access.rule_warnings().into_iter().chain(of_files).collect()
     }),
     ("certificates", |node| Vec::from_iter(node.access.certificate_failure())),
     ("token_keys", |node| node.access.tokens.warnings()),
@@ -49,7 +49,7 @@ pub struct Protections {
 #[derive(Default)]
 struct Examined {
     audit_roles: Vec<String>,
-    rule_files: Option<String>,
+    rule_files: Vec<String>,
     file_modes: Vec<String>,
 }
 
@@ -89,8 +89,7 @@ async fn examine(node: &Arc<NodeStatus>, before: Vec<ProtectionWarning>) -> Vec<
     let node = Arc::clone(node);
     let examined = runtime::spawn_blocking(move || {
         inventory::refresh(&node);
-        let (rule_files, file_modes) =
-            (node.access.rule_files.restart_warning(), file_modes(&node));
+        let (rule_files, file_modes) = (node.access.file_warnings(), file_modes(&node));
         let earlier = || node.protections.examined.lock().audit_roles.clone();
         let audit_roles = audit_roles(&node).unwrap_or_else(earlier);
         *node.protections.examined.lock() = Examined { audit_roles, rule_files, file_modes };

@@ -206,6 +206,10 @@ impl Server {
             return Ok(Ended::Stopped);
         };
         crate::sql::flow_control::answer_probes(member, &self.rpc);
+        let (replication, role) = (status.replication.clone(), self.description.role);
+        let rules =
+            access::follow_cluster(status.access.clone(), member.clone(), replication, role);
+        let Some(()) = stops.interrupt(rules).await else { return Ok(Ended::Stopped) };
         let (mut sql, mut password) = (None, None);
         if !listeners.is_empty() {
             let (open, generated) = sql::start(self).await?;
@@ -223,10 +227,9 @@ impl Server {
             activated = backup::activate(self) => activated?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
-        let (replication, role) = (status.replication.clone(), self.description.role);
         runtime::spawn(idle_collection::run(member.clone()));
         scrub::start(status.clone(), options.scrub_interval)?;
-        runtime::spawn(crate::events::record(member.clone(), replication, role));
+        runtime::spawn(crate::events::record(member.clone(), status.replication.clone(), role));
         let mut is_announced = false;
         let ready = || {
             if !std::mem::replace(&mut is_announced, true) {

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | this one | the lock, the identity file, and `running.json` |
 //! | [`small_files`] | the checksum and the second copy of each small file |
+//! | [`access`] | the node's copy of the cluster's access rules and revocations |
 //! | [`last_addresses`] | where the peers last answered, for a start without DNS |
 //! | [`privacy`] | keeps the files from other users |
 //! | [`initialization`] | whether a new node with a `--join` list may create a cluster |
@@ -16,6 +17,7 @@
 //!
 //! A procedure records each step in a file here, and repeats an unfinished step after a crash.
 
+pub mod access;
 pub mod copies;
 mod directory;
 pub mod disk_space;

@@ -17,7 +17,7 @@
 //!
 //! The checksum is not a JSON field, because two of the files are arrays. It is not only in the
 //! copy, because a change by an earlier release would then look like damage. Keys, passwords and
-//! access rules have no copy: a node would undo an operator's edit, or bring back a deleted secret.
+//! `pg_hba.conf` have no copy: a node would undo an operator's edit, or bring back a deleted secret.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{copies, directory, last_addresses, origin, recovery, rejoin};
+use crate::{access, copies, directory, last_addresses, origin, recovery, rejoin};
 
 /// The cached membership table, which is readable before storage opens.
 pub const ADDRESS_CACHE: SmallFile<'_> = SmallFile::json::<Vec<IgnoredAny>>("nodes.json");
@@ -42,6 +42,7 @@ pub const ACCEPTED_UPSTREAM: SmallFile<'_> = SmallFile::json::<Vec<String>>("sta
 
 const ALL: &[SmallFile<'_>] = &[
     directory::IDENTITY,
+    access::FILE,
     copies::FILE,
     last_addresses::FILE,
     origin::FILE,

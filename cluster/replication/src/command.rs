@@ -30,6 +30,9 @@ pub struct Command {
     pub timeout_ms: Option<u64>,
     /// A switchover is refused if the standby lags by more than this many milliseconds.
     pub max_lag_ms: Option<u64>,
+    /// A switchover is refused if the standby lacks a part of the primary's inventory other than these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow_different: Vec<String>,
     /// A failover advances every sequence by this number of values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_sequences: Option<u32>,
@@ -49,6 +52,7 @@ impl Command {
             dry_run,
             timeout_ms,
             max_lag_ms,
+            allow_different: Vec::new(),
             skip_sequences,
             cluster,
             rpo_limit_ms,

@@ -76,7 +76,9 @@ impl Part {
             Part::CertificateNames => "Give every node a certificate with that name",
             Part::Authorities => "Copy ca.crt to every node",
             Part::Revocations => "Copy ca.crl to every node",
-            Part::AccessRules => "Load the same rules and --trusted-proxies on every node",
+            Part::AccessRules => {
+                "Load the rules again, and give every node the same --trusted-proxies"
+            }
             Part::TokenKeys => "Copy the key files of pg_hba.conf to every node",
             Part::Audit => "Start every node with the same audit options",
             Part::Extensions => "Copy the files of --extension-dir to every node",
@@ -200,6 +202,20 @@ impl Inventory {
         let is_missing =
             |item: &&Item| item.part().is_some() && nodes.iter().any(|node| !node.has(item));
         Inventory(self.0.iter().filter(is_missing).cloned().collect())
+    }
+
+    /// Why `cluster`, which lacks these items, should not become the primary: one reason for each
+    /// part that `allowed` does not name.
+    pub fn objections(&self, cluster: &str, allowed: &[String]) -> Vec<String> {
+        let parts = self.0.chunk_by(|one, other| one.part == other.part);
+        let objections = parts.filter(|items| !allowed.contains(&items[0].part)).map(|items| {
+            let name = &items[0].part;
+            let mut items = Vec::from_iter(items.iter().map(ToString::to_string));
+            items.dedup();
+            let items = items.join(", ");
+            format!("{cluster} lacks {items} (to accept that, pass --allow-different {name})")
+        });
+        objections.collect()
     }
 
     /// These items, and those of `other` that have other names.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Addresses, HbaRules, Name, NameMatcher, parse, token};
+use super::{Addresses, AuthMethod, HbaRules, Line, Name, NameMatcher, Rule, parse, token};
 
 /// The name and the file of an option such as `jwks=keys.json`, if its value is a path.
 fn file_option(option: &str) -> Option<(&str, &Path)> {
@@ -77,6 +77,38 @@ pub fn replace_paths(text: &str, replace: impl Fn(&Path) -> PathBuf) -> String {
     result
 }
 
+/// Whether the rule lets `admin`, and only that role, log in from this machine without a password.
+fn is_for_lost_password(rule: &Rule) -> bool {
+    rule.auth_method == Some(AuthMethod::Trust)
+        && matches!(&rule.users[..], [user] if user.text == "admin")
+        && matches!(rule.addresses, Addresses::Network { address, .. } if address.is_loopback())
+}
+
+/// Splits a `pg_hba.conf` into the leading rules that trust `admin` on a loopback address, and all
+/// other lines. Such a rule is the way to replace a lost password, so it must open only one node.
+pub fn split_own_rules(text: &str) -> (String, String) {
+    let (mut own, mut others, mut is_leading) = (String::new(), String::new(), true);
+    for line in text.split_inclusive('\n') {
+        if is_leading {
+            match &parse(line)[..] {
+                [] => {}
+                [Line { rule: Ok(rule), .. }]
+                    if is_for_lost_password(rule) && !line.trim_end().ends_with('\\') =>
+                {
+                    own += line.trim_end();
+                    own.push('\n');
+                    continue;
+                }
+                _ => is_leading = false,
+            }
+            // A comment can continue on the next line.
+            is_leading &= !line.trim_end().ends_with('\\');
+        }
+        others += line;
+    }
+    (own, others)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,6 +126,21 @@ mod tests {
                         ca=\"/ca.crt\" # ca=x\nhost all all all jwt jwks=https://idp.test/keys\n";
         assert_eq!(moved, expected);
         assert_eq!(canonical(&moved), canonical(text));
+    }
+
+    #[test]
+    fn only_leading_trust_of_admin_on_loopback_is_split_off() {
+        let (own, rest) = ("host all admin ::1/128 trust\n", "host all all all md5\n");
+        let crlf = format!("#\r\n{own}{rest}").replace("trust", "trust\r");
+        assert_eq!(split_own_rules(&crlf), (own.to_owned(), format!("#\r\n{rest}")));
+        for text in [
+            format!("{rest}{own}"),
+            format!("# \\\n{own}"),
+            own.replace("admin", "all"),
+            own.replace("::1/128", "10.0.0.0/8"),
+        ] {
+            assert_eq!(split_own_rules(&text), (String::new(), text));
+        }
     }
 
     #[test]

@@ -73,13 +73,13 @@ impl TokenRule {
         Ok(TokenRule { policy, max_session_age: age })
     }
 
-    /// Makes relative paths start at `folder`.
-    pub(super) fn resolve_paths(&mut self, folder: &Path) {
-        let KeySource { location, authorities } = &mut self.policy.keys;
+    /// The key set and the CAs of its provider, as far as they are files.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Path> {
+        let KeySource { location, authorities } = &self.policy.keys;
         let file = match location {
-            KeyLocation::File(path) => Some(path),
+            KeyLocation::File(path) => Some(path.as_path()),
             KeyLocation::Url(_) | KeyLocation::Discovery { .. } => None,
         };
-        file.into_iter().chain(authorities).for_each(|path| *path = folder.join(&*path));
+        file.into_iter().chain(authorities.as_deref())
     }
 }

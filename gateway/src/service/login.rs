@@ -8,7 +8,10 @@ use std::time::Duration;
 use bytes::BytesMut;
 use rand::TryRng;
 use session::state::ServerInfo;
-use session::{CancelKey, ClientConnection, DatabaseAccess, RoleCredentials, SessionState};
+use session::{
+    CancelKey, ClientConnection, DatabaseAccess, RoleCredentials, SessionHandle, SessionState,
+    StopReason,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::{Severity, SqlError, sqlstate};
 
@@ -31,6 +34,31 @@ const STANDBY: &str = "in_hot_standby";
 /// unread input would reset the connection, and the client could lose the error.
 const LINGER_BYTES: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(1);
+
+/// A login that was accepted while the node's roles and access rules may have been out of date.
+pub(super) struct Unconfirmed {
+    login: Login,
+    access: Arc<AccessConfig>,
+    chain: Vec<Vec<u8>>,
+}
+
+impl Unconfirmed {
+    /// Waits until the node has caught up, and terminates the session if its credentials or the
+    /// rules have changed.
+    pub(super) async fn confirm(&self, shared: &Shared, session: &SessionHandle) {
+        self.login.confirm(&*shared.directory, session).await;
+        let has_same_rules =
+            shared.access.load().rules.canonical() == self.access.rules.canonical();
+        if !has_same_rules || is_revoked(shared, &self.chain) {
+            session.stop(StopReason::Terminate);
+        }
+    }
+}
+
+fn is_revoked(shared: &Shared, chain: &[Vec<u8>]) -> bool {
+    let is_revoked = shared.config.is_revoked.as_ref();
+    is_revoked.is_some_and(|is_revoked| chain.iter().any(|der| is_revoked(der)))
+}
 
 /// Runs the startup phase. Returns `None` if the connection was rejected or was a CancelRequest.
 pub(super) async fn establish_session(
@@ -136,11 +164,19 @@ async fn negotiate_and_log_in(
     peer.check_present()?;
     let is_current = shared.directory.catch_up().await;
     peer.check_present()?;
+    // Catching up may have brought newer rules and revocations than the handshake had.
+    let access = shared.access.load_full();
+    let chain = peer.tls.as_mut().map(|tls| std::mem::take(&mut tls.chain)).unwrap_or_default();
+    if is_revoked(shared, &chain) {
+        let message = "the client certificate has been revoked";
+        return Err(fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message).into());
+    }
     match log_in(shared, &access, peer, info, &startup, output, record).await {
         Ok((state, mut session, role)) => {
             if !is_current {
                 let (user, database) = (state.session_user.clone(), state.database.clone());
-                session.unconfirmed = Some(Box::new(Login { user, database, role }));
+                let login = Login { user, database, role };
+                session.unconfirmed = Some(Box::new(Unconfirmed { login, access, chain }));
             }
             Ok(Some((state, session)))
         }

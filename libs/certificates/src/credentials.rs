@@ -14,7 +14,7 @@ use transport::{CertificateStore, Security};
 use crate::expiry::Chain;
 use crate::own::CertifiedKeyPem;
 use crate::renewal::{ROTATION_FILE, Renewal};
-use crate::revocation::{LIST_FILE, Revoked};
+use crate::revocation::{CertificateId, LIST_FILE, Revoked};
 
 /// How often the certificate files are checked for changes. Changed files are read only after they
 /// have stayed the same for this long, because they are replaced one by one.
@@ -148,14 +148,17 @@ impl Credentials {
 
     fn load_revocations(&self) -> Result<(), Exit> {
         let shared = self.renewal.as_ref().map(|renewal| renewal.ca_directory.as_path());
-        let mut revoked = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
-        let missing = revoked.keep_missing(&self.revoked());
-        self.in_use.lock().revoked = revoked.clone();
+        let listed = Revoked::read(shared.into_iter().chain([self.folder.as_path()]))?;
+        self.revoke(listed.entries().map(|(issuer, serial)| (issuer.to_vec(), serial.to_vec())));
+        Ok(())
+    }
+
+    /// Rejects these certificates too, also on the links between nodes. Nothing lifts a revocation.
+    pub fn revoke(&self, entries: impl IntoIterator<Item = CertificateId>) {
+        let mut in_use = self.in_use.lock();
+        in_use.revoked.extend(entries);
+        let revoked = in_use.revoked.clone();
         self.store.set_revoked(move |certificate| revoked.contains(certificate));
-        missing.map_or(Ok(()), |file| {
-            let file = file.display();
-            Err(Exit::failure(format!("{file} is missing, so its revocations end at a restart")))
-        })
     }
 
     /// Loads the certificate files. If an operator has installed a new certificate (`is_changed`),

@@ -6,7 +6,7 @@
 //! and rustls would reject every client of the CA that did not sign the list.
 
 use std::collections::HashSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use exit::files::write_private;
@@ -26,7 +26,7 @@ use crate::issue::{Authority, Kind, now};
 pub const LIST_FILE: &str = "ca.crl";
 
 /// Identifies a certificate by its issuer's name and its serial number.
-type CertificateId = (Vec<u8>, Vec<u8>);
+pub type CertificateId = (Vec<u8>, Vec<u8>);
 
 fn id_of(certificate: &X509Certificate<'_>) -> CertificateId {
     (certificate.issuer().as_raw().to_vec(), certificate.serial.to_bytes_be())
@@ -158,30 +158,20 @@ pub fn copy_list(directory: &Path, folder: &Path) -> Result<(), Exit> {
 #[derive(Clone, Debug, Default)]
 pub struct Revoked {
     ids: Arc<HashSet<CertificateId>>,
-    /// The lists that had entries.
-    files: Vec<PathBuf>,
 }
 
 impl Revoked {
     pub fn read<'a>(folders: impl IntoIterator<Item = &'a Path>) -> Result<Revoked, Exit> {
-        let (mut ids, mut files) = (HashSet::new(), Vec::new());
+        let mut ids = HashSet::new();
         for folder in folders {
-            let entries = read(folder)?;
-            files.extend((!entries.is_empty()).then(|| folder.join(LIST_FILE)));
-            ids.extend(entries.into_iter().map(|(id, _)| scope(id)));
+            ids.extend(read(folder)?.into_iter().map(|(id, _)| scope(id)));
         }
-        Ok(Revoked { ids: Arc::new(ids), files })
+        Ok(Revoked { ids: Arc::new(ids) })
     }
 
-    /// Adds the `earlier` entries if one of their lists is gone, and then returns its path. Only a
-    /// new list lifts a revocation; a deleted file is more likely a mistake.
-    pub(crate) fn keep_missing(&mut self, earlier: &Revoked) -> Option<PathBuf> {
-        let is_gone = |file: &&PathBuf| !self.files.contains(file) && !file.exists();
-        let gone = Vec::from_iter(earlier.files.iter().filter(is_gone).cloned());
-        let first = gone.first().filter(|_| !earlier.ids.is_subset(&self.ids))?.clone();
-        Arc::make_mut(&mut self.ids).extend(earlier.ids.iter().cloned());
-        self.files.extend(gone);
-        Some(first)
+    /// Adds entries in the form of [`Revoked::entries`].
+    pub(crate) fn extend(&mut self, entries: impl IntoIterator<Item = CertificateId>) {
+        Arc::make_mut(&mut self.ids).extend(entries);
     }
 
     /// The issuer and the serial number of each entry, in no order.

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::{Certificate, Client, redirect};
@@ -15,7 +16,11 @@ use crate::policy::{KeyLocation, KeySource, is_issuer, is_loopback, secure_url};
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAXIMUM_BYTES: usize = 256 << 10;
 
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+/// Returns the contents of a key set or a CA file that a policy names. It may block.
+pub type FileReader = Arc<dyn Fn(&Path) -> io::Result<Vec<u8>> + Send + Sync>;
+
+/// Reads a key file from this machine's disk.
+pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(MAXIMUM_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     match bytes.len() > MAXIMUM_BYTES {
@@ -29,25 +34,29 @@ fn too_large() -> String {
 }
 
 /// The text of the key set. `None` if its file is empty or does not exist.
-pub(crate) async fn key_set(source: &KeySource) -> Result<Option<Vec<u8>>, String> {
+pub(crate) async fn key_set(
+    source: &KeySource,
+    read: &FileReader,
+) -> Result<Option<Vec<u8>>, String> {
     let authorities = source.authorities.as_deref();
     let download = async {
         let url = match &source.location {
-            KeyLocation::File(path) => return local_key_set(path).await,
+            KeyLocation::File(path) => return local_key_set(path, read.clone()).await,
             KeyLocation::Url(url) => url.clone(),
-            KeyLocation::Discovery { issuer, document } => {
-                key_set_address(&get(document, authorities).await?, (issuer, document))?
-            }
+            KeyLocation::Discovery { issuer, document } => key_set_address(
+                &get(document, authorities, read.clone()).await?,
+                (issuer, document),
+            )?,
         };
-        get(&url, authorities).await.map(Some)
+        get(&url, authorities, read.clone()).await.map(Some)
     };
     let timed_out = |_| format!("no answer within {} s", TIMEOUT.as_secs());
     tokio::time::timeout(TIMEOUT, download).await.map_err(timed_out)?
 }
 
-async fn local_key_set(path: &Path) -> Result<Option<Vec<u8>>, String> {
+async fn local_key_set(path: &Path, read: FileReader) -> Result<Option<Vec<u8>>, String> {
     let path = path.to_owned();
-    match runtime::spawn_blocking(move || read_file(&path)).await.map_err(with_causes)? {
+    match runtime::spawn_blocking(move || read(&path)).await.map_err(with_causes)? {
         Ok(bytes) => Ok(Some(bytes).filter(|bytes| !bytes.trim_ascii().is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.to_string()),
@@ -71,7 +80,7 @@ fn key_set_address(json: &[u8], (issuer, document): (&str, &Url)) -> Result<Url,
 }
 
 /// Reads the CAs each time, so that a changed file takes effect. It blocks.
-fn client(url: &Url, authorities: Option<&Path>) -> Result<Client, String> {
+fn client(url: &Url, authorities: Option<&Path>, read: &FileReader) -> Result<Client, String> {
     // It fails only if a provider is installed already.
     #[expect(deprecated, reason = "ring is our only TLS provider")]
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -80,7 +89,7 @@ fn client(url: &Url, authorities: Option<&Path>) -> Result<Client, String> {
         builder = builder.no_proxy();
     }
     if let Some(path) = authorities {
-        let pem = read_file(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let pem = read(path).map_err(|error| format!("{}: {error}", path.display()))?;
         builder = builder.tls_certs_only(Certificate::from_pem_bundle(&pem).map_err(with_causes)?);
     } else if url.scheme() == "http" {
         builder = builder.tls_certs_only([]);
@@ -88,9 +97,9 @@ fn client(url: &Url, authorities: Option<&Path>) -> Result<Client, String> {
     builder.build().map_err(with_causes)
 }
 
-async fn get(url: &Url, authorities: Option<&Path>) -> Result<Vec<u8>, String> {
+async fn get(url: &Url, authorities: Option<&Path>, read: FileReader) -> Result<Vec<u8>, String> {
     let (target, authorities) = (url.clone(), authorities.map(Path::to_owned));
-    let building = runtime::spawn_blocking(move || client(&target, authorities.as_deref()));
+    let building = runtime::spawn_blocking(move || client(&target, authorities.as_deref(), &read));
     let request = building.await.map_err(with_causes)??.get(url.clone());
     let request = request.header("accept", "application/json, application/jwk-set+json");
     let request = request.header("user-agent", "quorate");

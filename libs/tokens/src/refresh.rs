@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use tokio::sync::{Notify, watch};
 
-use crate::fetch;
+use crate::fetch::{self, FileReader};
 use crate::key_set::KeySet;
 use crate::policy::{KeyLocation, KeySource};
 
@@ -46,6 +46,7 @@ const OF_PROVIDERS: Intervals = Intervals {
 
 pub(crate) struct Keys {
     source: KeySource,
+    read: FileReader,
     /// The copy on disk; `None` if the source is a file.
     copy: Option<PathBuf>,
     set: ArcSwap<KeySet>,
@@ -58,7 +59,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// Begins with the keys that `folder` has from an earlier run.
-    pub(crate) fn new(source: KeySource, folder: &Path) -> Keys {
+    pub(crate) fn new(source: KeySource, folder: &Path, read: FileReader) -> Keys {
         let name = URL_SAFE_NO_PAD.encode(digest(&SHA256, source.location.to_string().as_bytes()));
         let copy = match source.location {
             KeyLocation::File(_) => None,
@@ -70,6 +71,7 @@ impl Keys {
         let set = stored.and_then(|json| KeySet::parse(&json).ok()).unwrap_or_default();
         Keys {
             source,
+            read,
             copy,
             set: ArcSwap::from_pointee(set),
             wanted: Notify::new(),
@@ -141,7 +143,7 @@ impl Keys {
 
     async fn refresh(&self) -> Result<(), String> {
         // Removing the file revokes its keys.
-        let Some(json) = fetch::key_set(&self.source).await? else {
+        let Some(json) = fetch::key_set(&self.source, &self.read).await? else {
             self.set.store(Arc::default());
             return Ok(());
         };

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::claims::{Signed, identity};
+use crate::fetch::FileReader;
 use crate::policy::{GlobalDatabase, KeySource, Policy};
 use crate::refresh::Keys;
 
@@ -72,6 +73,7 @@ struct Configured {
 pub struct Verifier {
     /// Holds copies of the providers' keys.
     folder: PathBuf,
+    read: FileReader,
     runtime: Handle,
     database: OnceLock<Box<dyn Fn() -> GlobalDatabase + Send + Sync>>,
     configured: Mutex<Configured>,
@@ -79,10 +81,10 @@ pub struct Verifier {
 
 impl Verifier {
     /// Must be called inside a tokio runtime, which will fetch the keys.
-    pub fn new(folder: PathBuf) -> Verifier {
+    pub fn new(folder: PathBuf, read: FileReader) -> Verifier {
         crate::crypto::install();
         let (database, configured) = (OnceLock::new(), Mutex::default());
-        Verifier { folder, runtime: Handle::current(), database, configured }
+        Verifier { folder, read, runtime: Handle::current(), database, configured }
     }
 
     /// No token is accepted before this call.
@@ -97,7 +99,8 @@ impl Verifier {
         configured.sources.values().for_each(|source| source.keys.request_refresh());
         for policy in &policies {
             configured.sources.entry(policy.keys.clone()).or_insert_with(|| {
-                let keys = Arc::new(Keys::new(policy.keys.clone(), &self.folder));
+                let keys =
+                    Arc::new(Keys::new(policy.keys.clone(), &self.folder, self.read.clone()));
                 Followed { task: self.runtime.spawn(Box::pin(Arc::clone(&keys).run())), keys }
             });
         }

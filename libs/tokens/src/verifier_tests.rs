@@ -36,7 +36,7 @@ fn local(folder: &Path) -> Policy {
 }
 
 fn verifier(folder: &Path, policy: &Policy, id: &'static str) -> Verifier {
-    let verifier = Verifier::new(folder.join("copies"));
+    let verifier = Verifier::new(folder.join("copies"), std::sync::Arc::new(crate::read_file));
     verifier.set_database(move || GlobalDatabase { id: id.to_owned(), is_restored: id == "clone" });
     verifier.configure(vec![policy.clone()]);
     verifier

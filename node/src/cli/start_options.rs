@@ -181,7 +181,7 @@ pub struct StartOptions {
     )]
     pub admin_password_file: Option<PathBuf>,
     /// Client authentication rules in pg_hba.conf format [default: pg_hba.conf in the data
-    /// directory; without it, all clients need a password].
+    /// directory; without it, the cluster's rules apply].
     #[arg(long, env = "QUORATE_HBA_FILE", value_name = "FILE", help_heading = "Security")]
     pub hba_file: Option<PathBuf>,
     /// Directory with the control files and scripts of extensions that are written in SQL.

@@ -21,7 +21,7 @@ use super::open_files::FileBudget;
 use super::serving::OpenGateway;
 use super::{Server, lost_commits, restart, standby};
 use crate::cli::StartOptions;
-use crate::server::access::Access;
+use crate::server::access::{Access, CurrentAccess};
 use crate::sql::flow_control::{FlowControl, Pacer};
 use crate::sql::node_view::View;
 use crate::sql::processors::{self, Isolation, Processors};
@@ -203,9 +203,11 @@ fn open_gateway(
     metrics::gauge!("quorate_sessions_limit").set(maximum_connections as f64);
     move |client_listeners| {
         let client_access = access.client_access();
+        let revocations = access.clone();
         let config = GatewayConfig {
             tls: client_access.tls,
             rules: client_access.rules,
+            is_revoked: Some(Arc::new(move |der: &[u8]| revocations.is_revoked(der))),
             tokens: Some(access.tokens.clone()),
             audit: Some(access.audit.clone()),
             trusted_proxies: trusted_proxies.clone(),
@@ -221,7 +223,8 @@ fn open_gateway(
             replication: Some(Arc::new(query_processor::Processor::new(services.clone()))),
             ..GatewayConfig::default()
         };
-        let directory = Arc::new(CatalogDirectory::new(services.clone()));
+        let roles = CatalogDirectory::new(services.clone());
+        let directory = Arc::new(CurrentAccess { roles, access: access.clone() });
         let gateway =
             Gateway::start(client_listeners, config, route.clone(), directory, registry.clone())
                 .map_err(|error| Exit::failure(error.to_string()))?;

@@ -252,7 +252,7 @@ fn configure_security(
         identity::ensure_certificate(options, node.into())?;
     }
     let security = identity::security(options)?;
-    let access = Arc::new(Access::open(options, &security, audit.log.clone())?);
+    let access = Access::open(options, &directory.identity, &security, audit.log.clone())?;
     runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
         address_overrides: options.reach.iter().cloned().collect(),

@@ -292,8 +292,8 @@ impl NodeView for View {
                 });
                 Some(rows.collect())
             }
-            "pg_hba_file_rules" => Some(self.access.rule_files.shown_rules()),
-            "pg_ident_file_mappings" => Some(self.access.rule_files.shown_mappings()),
+            "pg_hba_file_rules" => Some(self.access.shown_rules()),
+            "pg_ident_file_mappings" => Some(self.access.shown_mappings()),
             _ => None,
         }
     }

@@ -198,7 +198,12 @@ async fn standby(mut deployment: Deployment, archive: &str) {
     global::wait_role(&primary, "standby", 2);
     write(&standby, &["slots-9-changes"]).await;
     tokio::time::sleep(SETTLE).await;
-    assert_eq!(global::switchover(&primary)["lost_slots"], json!([]));
+    // Releases up to 0.6.0 neither need this option nor have it.
+    let mut report = global::run(&primary, &["switchover"]).1;
+    if report["outcome"] == "refused" {
+        report = global::run(&primary, &["switchover", "--allow-different=audit"]).1;
+    }
+    assert_eq!((&report["outcome"], &report["lost_slots"]), (&json!("done"), &json!([])));
     global::wait_role(&standby, "standby", 3);
     deployment.run(&primary, &["cluster", "set", "--rpo-limit", "1h"]);
     write(&primary, &["slots-9-changes"]).await;

@@ -161,7 +161,7 @@ pub fn run(options: CertOptions) -> Result<(), Exit> {
 
 fn revoke(directory: &Path, file: &Path, kind: Kind) -> Result<(), Exit> {
     revocation::revoke(directory, file, kind)?;
-    print_line("certificate revoked; copy ca.crl to every node");
+    print_line("certificate revoked; copy ca.crl to a node of the primary");
     Ok(())
 }
 

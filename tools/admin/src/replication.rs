@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use exit::{Code, Exit};
+use replication::inventory::Part;
 use replication::{Command, Operation, Outcome, Report};
 use units::parse_duration;
 
@@ -38,6 +40,9 @@ pub enum ReplicationCommand {
         /// Refuse if this standby lags by more than this.
         #[arg(long, value_parser = parse_duration, value_name = "TIME")]
         max_lag: Option<Duration>,
+        /// Switch although this cluster lacks these files or settings of the primary.
+        #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(Part::ALL.map(Part::name)), value_name = "NAME,...")]
+        allow_different: Vec<String>,
         #[command(flatten)]
         common: CommonOptions,
     },
@@ -86,8 +91,12 @@ fn millis(duration: Duration) -> u64 {
 impl ReplicationCommand {
     pub async fn run(self) -> Result<(), Exit> {
         let (command, common) = match self {
-            ReplicationCommand::Switchover { max_lag, common } => (
-                Command { max_lag_ms: max_lag.map(millis), ..Command::new(Operation::Switchover) },
+            ReplicationCommand::Switchover { max_lag, allow_different, common } => (
+                Command {
+                    max_lag_ms: max_lag.map(millis),
+                    allow_different,
+                    ..Command::new(Operation::Switchover)
+                },
                 common,
             ),
             ReplicationCommand::Failover { skip_sequences, common, .. } => {

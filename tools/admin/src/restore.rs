@@ -228,6 +228,7 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
     };
     origin.write(path)?;
     load(&archive, &origin, path)?;
+    data_directory::access::restore(path, &archive, timestamp)?;
     let directory = write_identity(lock, &archive)?;
     let document = json!({
         "data_dir": path.display().to_string(),

@@ -85,7 +85,7 @@ impl Provision {
         for (kind, path) in sources.files(&blue.rules) {
             let is_of_node = path.parent() == Some(sources.certificate_folder().as_path());
             match kind {
-                Kind::Revocations if is_of_node => {
+                Kind::Revocations if is_of_node && !blue.is_access_replicated => {
                     let copy = green_dir.join(CERTIFICATES).join(LIST_FILE);
                     own.files.push((copy, Contents::CopyOf(path)));
                 }
@@ -166,7 +166,13 @@ impl Provision {
             return Ok(());
         }
         let maps = file.with_file_name(MAPS_FILE);
-        if is_any_key_moved || [&file, &maps].iter().any(|one| place(one, green_dir) != **one) {
+        let is_moved = [&file, &maps].iter().any(|one| place(one, green_dir) != **one);
+        if blue.is_access_replicated {
+            // Green gets the rules with the rows, but an edit of a shared file must still reach it.
+            self.options.extend((!is_moved).then(|| ("--hba-file", file.into())));
+            return Ok(());
+        }
+        if is_any_key_moved || is_moved {
             let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
             let folder = file.parent().unwrap_or(&blue.directory);
             let text =

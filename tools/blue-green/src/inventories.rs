@@ -69,14 +69,7 @@ pub async fn violations(
         Err(exit) => return vec![format!("the files could not be compared: {}", exit.message)],
     };
     let to = direction.colors().1;
-    let parts = missing.items().chunk_by(|one, other| one.part() == other.part());
-    let violations = parts.filter_map(|items| {
-        let name = items[0].part()?.name();
-        let items = Vec::from_iter(items.iter().map(ToString::to_string)).join(", ");
-        (!allowed.iter().any(|one| one == name))
-            .then(|| format!("{to} lacks {items} (to accept that, pass --allow-different {name})"))
-    });
-    let mut found = Vec::from_iter(violations);
+    let mut found = missing.objections(to, allowed);
     if direction == Direction::Switch && !allowed.iter().any(|one| one == Part::Backup.name()) {
         found.extend(backup_problem(&survey.green).await);
     }

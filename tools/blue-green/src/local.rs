@@ -12,7 +12,8 @@ use data_directory::Running;
 use exit::{Exit, from_io};
 use gateway::HbaRules;
 use node_inventory::Sources;
-use node_inventory::describe::{self, Describer, Loaded};
+use node_inventory::describe::{self, Describer, Loaded, Sharing};
+use protocol::Feature;
 use replication::inventory::{Inventory, Item, Part};
 use rollout::agent::process::{self, Launch};
 use rollout::options::Options;
@@ -25,6 +26,8 @@ pub struct LocalNode {
     pub sources: Sources,
     pub options: Options,
     pub rules: HbaRules,
+    /// Its cluster stores the rules and revocations, so a standby gets them by replication.
+    pub is_access_replicated: bool,
     /// `None` with `--insecure`.
     pub chain: Option<Chain>,
     pub backup: archive::service::Status,
@@ -97,12 +100,15 @@ impl LocalNode {
             true => node_inventory::rules::read(&sources.rules_file())?,
             false => HbaRules::default(),
         };
+        let is_access_replicated = data_directory::identity(&sources.data_dir)
+            .is_some_and(|identity| identity.cluster_version.has(Feature::ClusterAccess));
         let chain = running.secure.then(|| Chain::read(&sources.certificate_folder()));
         let chain = chain.transpose()?;
         Ok(LocalNode {
             sources,
             options,
             rules,
+            is_access_replicated,
             chain,
             backup,
             archive_key,
@@ -122,6 +128,7 @@ impl LocalNode {
             options: &self.options,
             certificates: self.chain.clone().map(|chain| (chain, revoked)),
             rules: &self.rules,
+            sharing: Sharing::default(),
             addresses: &Vec::from_iter(node.sql_addr.clone().into_iter().chain(addresses)),
         });
         items.extend(describe::backup(&self.backup));

@@ -7,6 +7,8 @@ use admin::http_client;
 use admin::rollout::{body, progress};
 use data_directory::Running;
 use exit::Exit;
+use protocol::{ClusterVersion, Feature};
+use replication::inventory::Part;
 use replication::{Command, Operation, Outcome};
 
 use crate::guardrails::Direction;
@@ -71,7 +73,18 @@ pub async fn run(
         hold(&survey, &target).await?;
     }
     let milliseconds = |time: Duration| Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+    let side = match direction {
+        Direction::Switch => &survey.green,
+        Direction::Rollback => &survey.blue,
+    };
+    // The guardrails have compared the inventories. Releases up to 0.6.0 reject this list.
+    let takes_list = |(_, supported)| ClusterVersion(supported).has(Feature::ClusterAccess);
+    let allow_different = match side.versions().is_some_and(takes_list) {
+        true => Part::ALL.map(|part| part.name().to_owned()).into(),
+        false => Vec::new(),
+    };
     let command = Command {
+        allow_different,
         dry_run: options.dry_run,
         timeout_ms: milliseconds(options.timeout),
         max_lag_ms: milliseconds(options.guardrails.max_lag),

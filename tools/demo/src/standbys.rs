@@ -2,6 +2,7 @@
 
 use admin::http_client;
 use exit::Exit;
+use replication::inventory::Part;
 use replication::{Command, Operation, Outcome};
 use topology::{ClusterRole, Topology};
 
@@ -42,7 +43,10 @@ pub async fn promote(
     let node = choose(nodes, name).await?;
     let running = data_directory::running(&nodes.data_folder(node.number))
         .ok_or_else(|| Exit::failure(format!("node {} is not running", node.number)))?;
-    let report = admin::replication::submit(&running, &Command::new(operation)).await?;
+    // Only the demo's first cluster has an archive.
+    let allow_different = vec![Part::Backup.name().to_owned()];
+    let command = Command { allow_different, ..Command::new(operation) };
+    let report = admin::replication::submit(&running, &command).await?;
     if !matches!(report.outcome, Outcome::Done | Outcome::Unchanged) {
         return Err(Exit::failure(report.message));
     }

@@ -23,6 +23,18 @@ const HASH_BYTES: usize = 16;
 /// The size limit of an extension's script. No other file is that large.
 const MAXIMUM_FILE_BYTES: u64 = 64 << 20;
 
+/// The name of the item of a node that enforces just the rules that its cluster stores.
+const STORED_RULES: &str = "stored";
+
+/// How a node's access rules and revocations relate to those that its cluster stores.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sharing {
+    /// The cluster stores them, so its standbys get them by replication.
+    pub is_shared: bool,
+    /// The node enforces just the stored rules.
+    pub has_stored_rules: bool,
+}
+
 /// What a node has in force.
 pub struct Loaded<'a> {
     pub sources: &'a Sources,
@@ -30,6 +42,7 @@ pub struct Loaded<'a> {
     /// `None` with `--insecure`.
     pub certificates: Option<(Chain, Revoked)>,
     pub rules: &'a HbaRules,
+    pub sharing: Sharing,
     /// The addresses of the node itself, as `HOST:PORT`.
     pub addresses: &'a [String],
 }
@@ -77,8 +90,8 @@ pub fn is_built_in_name(name: &str) -> bool {
         || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
 }
 
-fn of_certificates(chain: &Chain, revoked: &Revoked, addresses: &[String]) -> Vec<Item> {
-    let hosts = addresses.iter().filter_map(|address| address.rsplit_once(':'));
+fn of_certificates(chain: &Chain, revoked: &Revoked, node: &Loaded<'_>) -> Vec<Item> {
+    let hosts = node.addresses.iter().filter_map(|address| address.rsplit_once(':'));
     let hosts = Vec::from_iter(hosts.map(|(host, _)| host.trim_matches(['[', ']'])));
     let names = chain.own.names.iter().filter(|name| !is_built_in_name(name)).map(|name| {
         let is_own = hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
@@ -90,7 +103,8 @@ fn of_certificates(chain: &Chain, revoked: &Revoked, addresses: &[String]) -> Ve
     let entries =
         Vec::from_iter(revoked.entries().map(|(issuer, serial)| [issuer, serial].concat()));
     if !entries.is_empty() {
-        items.push(Item::new(Part::Revocations, "").equal_to(hash_of_set(entries)));
+        let item = Item::new(Part::Revocations, "").equal_to(hash_of_set(entries));
+        items.push(item.local_if(node.sharing.is_shared));
     }
     items
 }
@@ -129,9 +143,15 @@ impl Describer {
     /// The items of the node's files and start options. It blocks.
     pub fn describe(&mut self, node: &Loaded<'_>) -> Vec<Item> {
         let mut items = of_options(node.options);
+        let Sharing { is_shared, has_stored_rules } = node.sharing;
+        // The next primary needs no equal of what it gets by replication, but must enforce that.
+        let is_replicated = is_shared && has_stored_rules;
         if let Some((chain, revoked)) = &node.certificates {
-            items.extend(of_certificates(chain, revoked, node.addresses));
-            items.push(Item::new(Part::AccessRules, "").equal_to(hash([node.rules.canonical()])));
+            items.extend(of_certificates(chain, revoked, node));
+            let rules = Item::new(Part::AccessRules, "").equal_to(hash([node.rules.canonical()]));
+            items.push(rules.local_if(is_replicated));
+            let stored = Item::new(Part::AccessRules, STORED_RULES).local_if(!is_shared);
+            items.extend(has_stored_rules.then_some(stored));
         }
         let mut keys = Vec::new();
         for (kind, path) in node.sources.files(node.rules) {
@@ -154,7 +174,7 @@ impl Describer {
             }
         }
         if !keys.is_empty() {
-            items.push(Item::new(Part::TokenKeys, "").equal_to(hash(keys)));
+            items.push(Item::new(Part::TokenKeys, "").equal_to(hash(keys)).local_if(is_replicated));
         }
         items
     }

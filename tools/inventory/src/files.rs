@@ -66,15 +66,19 @@ impl Sources {
             files.push((Kind::Rules, self.rules_file()));
             files.push((Kind::IdentityMaps, self.rules_file().with_file_name(MAPS_FILE)));
         }
+        let folder = self.rules_file().parent().map(Path::to_owned).unwrap_or_default();
         for keys in rules.token_rules().map(|rule| &rule.policy.keys) {
             match &keys.location {
                 KeyLocation::File(path) => {
-                    files.push((Kind::TokenKeys, path.clone()));
-                    files.push((Kind::SigningKey, path.with_file_name(tokens::KEY_FILE)));
+                    files.push((Kind::TokenKeys, folder.join(path)));
+                    files.push((
+                        Kind::SigningKey,
+                        folder.join(path).with_file_name(tokens::KEY_FILE),
+                    ));
                 }
                 KeyLocation::Url(_) | KeyLocation::Discovery { .. } => {}
             }
-            files.extend(keys.authorities.clone().map(|path| (Kind::TokenKeys, path)));
+            files.extend(keys.authorities.iter().map(|path| (Kind::TokenKeys, folder.join(path))));
         }
         let named = [
             (Kind::Extensions, &self.extension_dir),

@@ -1,4 +1,5 @@
-//! The files and settings that a node has besides its rows. None of them is replicated.
+//! The files and settings that a node has besides its rows. Only the access rules, their key files and
+//! the revocations are replicated, from cluster version 7; before that they are copied and compared.
 //!
 //! [`Sources::files`] is the one list of a node's files. Each of its users matches on every
 //! [`Kind`], so a new kind does not compile until all of them handle it:

@@ -6,7 +6,7 @@ use std::path::Path;
 use data_directory::MAPS_FILE;
 use exit::{Code, Exit, from_io};
 use gateway::HbaRules;
-use gateway::hba::{Line, parse, parse_maps};
+use gateway::hba::{parse, parse_maps};
 
 const MAX_RULES_BYTES: u64 = 4 << 20;
 
@@ -20,22 +20,19 @@ pub fn read_limited(file: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
 }
 
-fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
+/// Describes the number and the error of an invalid line of `file`.
+pub fn invalid(file: &Path) -> impl Fn((usize, String)) -> Exit {
     move |(line, error)| Exit::new(Code::Usage, format!("{}, line {line}: {error}", file.display()))
 }
 
-/// Validates the `lines` of `file`, and reads the identity maps that they name.
-pub fn of_lines(file: &Path, lines: Vec<Line>) -> Result<HbaRules, Exit> {
-    let mut rules = HbaRules::new(lines).map_err(invalid(file))?;
-    rules.resolve_paths(file.parent().unwrap_or(Path::new("")));
+/// Reads the rules, and the identity maps that they name.
+pub fn read(file: &Path) -> Result<HbaRules, Exit> {
+    let text = read_limited(file).map_err(|error| from_io(file, "read", &error))?;
+    let mut rules = HbaRules::new(parse(&text)).map_err(invalid(file))?;
     if !rules.maps().is_empty() {
         let file = file.with_file_name(MAPS_FILE);
         let text = read_limited(&file).map_err(|error| from_io(&file, "read", &error))?;
         rules.set_maps(parse_maps(&text)).map_err(invalid(&file))?;
     }
     Ok(rules)
-}
-
-pub fn read(file: &Path) -> Result<HbaRules, Exit> {
-    of_lines(file, parse(&read_limited(file).map_err(|error| from_io(file, "read", &error))?))
 }

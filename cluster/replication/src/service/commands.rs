@@ -217,11 +217,41 @@ impl Run<'_> {
         Ok(Some((timeline.primary, lag)))
     }
 
+    /// The refusal of a switchover to a cluster that lacks part of the primary's inventory. Both
+    /// inventories are reported with a delay, so a difference counts only once it has lasted.
+    async fn refuse_if_less_protected(&self) -> Option<Report> {
+        let deadline = Instant::now() + INVENTORY_LIMIT.min(self.command.timeout() / 4);
+        loop {
+            // An earlier command may have stopped the primary's writes already.
+            if self.service.record()?.state.request_deadline().is_some() {
+                return None;
+            }
+            let Comparison { missing, uncompared, is_pending } = inventories::compare(self.service);
+            let objections = missing.objections("this cluster", &self.command.allow_different);
+            let is_late = Instant::now() >= deadline;
+            if objections.is_empty() && (is_late || !is_pending) {
+                return None;
+            }
+            if is_late {
+                let message = format!("nothing was changed: {}", objections.join("; "));
+                return Some(Report {
+                    missing: missing.items().iter().map(ToString::to_string).collect(),
+                    uncompared_nodes: uncompared,
+                    ..self.report(Outcome::Refused, message)
+                });
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     async fn switchover(&self) -> Result<Report> {
         let service = self.service;
         let catch_up_until = Instant::now() + CATCH_UP_LIMIT.min(self.command.timeout() / 4);
         let checked = self.retry(|| self.check_switchover(catch_up_until)).await;
         let Some((primary, lag)) = checked? else { return Ok(self.already_primary()) };
+        if let Some(refusal) = self.refuse_if_less_protected().await {
+            return Ok(refusal);
+        }
         let lineage = service.lineage()?;
         let finish = |mut report: Report| {
             service.name_lost_slots(&mut report, &lineage);

@@ -1,32 +1,64 @@
-//! Reads `pg_hba.conf` and the `pg_ident.conf` beside it, and shows them as system views.
+//! A node's `pg_hba.conf`, the `pg_ident.conf` beside it, and the key files that the rules name.
+//!
+//! The node loads their edits into its copy of the cluster's record. It also writes the rules and
+//! maps in force to its data directory, so that an edit on any node starts from the current text.
+//! It never writes a file elsewhere, which may belong to another program; it warns instead.
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use data_directory::MAPS_FILE;
+use data_directory::{MAPS_FILE, RULES_FILE};
+use exit::files::write_private;
 use exit::{Code, Exit, from_io};
 use gateway::HbaRules;
-use gateway::hba::{Addresses, Line, Mapping, Name, Rule, parse, parse_maps};
-use node_inventory::Unchanged;
-use node_inventory::rules::{self, read_limited};
-use parking_lot::Mutex;
-use types::{Array, Datum, oid};
+use gateway::hba::{parse, parse_maps, split_own_rules};
+use node_inventory::data_directory_of;
+use node_inventory::rules::{invalid, read_limited};
 
+use super::state::{State, key_file_name, key_files, uses_maps};
+use super::views::Shown;
 use crate::cli::StartOptions;
 
-pub struct RuleFiles {
+pub(super) struct RuleFiles {
+    data_dir: PathBuf,
     rules: PathBuf,
-    /// Whether `--hba-file` was given, or the file has been loaded. Until then the file is optional.
-    is_required: AtomicBool,
-    is_insecure: bool,
-    /// Why the files could not be loaded now.
-    error: Mutex<Unchanged<Option<String>>>,
+    maps: PathBuf,
+    /// The absolute path of the folder of these files. The paths of key files start there.
+    folder: PathBuf,
+    /// `--hba-file` was given, so the file must exist.
+    is_named: bool,
+}
+
+/// The files' texts, which are valid.
+struct Texts {
+    own_rules: String,
+    rules: Option<String>,
+    maps: Option<String>,
+}
+
+fn if_exists<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// The rules that apply to this node alone, and the text that the cluster shares.
+fn split(name: &str, text: &str) -> (String, String) {
+    if name == RULES_FILE { split_own_rules(text) } else { (String::new(), text.to_owned()) }
+}
+
+fn read_key_file(file: &Path) -> io::Result<Option<String>> {
+    let bytes = if_exists(tokens::read_file(file))?;
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+fn is_same_folder(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
 impl RuleFiles {
-    pub(super) fn new(options: &StartOptions) -> Result<RuleFiles, Exit> {
+    pub fn new(options: &StartOptions) -> Result<RuleFiles, Exit> {
         let rules = options.sources().rules_file();
         let is_named = options.hba_file.is_some();
         if options.insecure && (is_named || rules.exists()) {
@@ -35,151 +67,206 @@ impl RuleFiles {
                 format!("--insecure disables authentication and cannot be combined with {file}");
             return Err(Exit::new(Code::Usage, message));
         }
-        Ok(RuleFiles {
-            rules,
-            is_required: is_named.into(),
-            is_insecure: options.insecure,
-            error: Mutex::default(),
-        })
+        let mut folder = std::path::absolute(&rules).map_err(|e| from_io(&rules, "find", &e))?;
+        folder.pop();
+        let maps = rules.with_file_name(MAPS_FILE);
+        Ok(RuleFiles { data_dir: options.data_dir.clone(), rules, maps, folder, is_named })
     }
 
-    /// The lines of `pg_hba.conf`. `None` if the file does not exist and is optional.
-    fn read_rules(&self) -> Result<Option<Vec<Line>>, Exit> {
-        if self.is_insecure {
-            return Ok(None);
-        }
-        let is_required = self.is_required.load(Ordering::Relaxed);
-        match read_limited(&self.rules) {
-            Ok(text) => Ok(Some(parse(&text))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => Ok(None),
-            Err(error) => Err(from_io(&self.rules, "read", &error)),
-        }
-    }
-
-    /// A message if the node could not start with the files as they are now. It blocks.
-    pub fn restart_warning(&self) -> Option<String> {
-        if self.is_required.load(Ordering::Relaxed) && !self.rules.exists() {
-            let file = self.rules.display();
-            return Some(format!(
-                "{file} is missing, so its rules will not survive a restart. Put it back."
-            ));
-        }
-        let files = [self.rules.clone(), self.rules.with_file_name(MAPS_FILE)];
-        // Reading a pipe again would block.
-        let read = || self.rules.is_file().then(|| rules::read(&self.rules).err())?;
-        let error = self.error.lock().get(&files, || read().map(|exit| exit.message))?;
-        Some(format!("The node cannot start again with its access rules ({error}). Correct that."))
-    }
-
-    /// At a reload, a file without rules is an error, because it may be half written.
-    pub(super) fn load(&self, is_reload: bool) -> Result<HbaRules, Exit> {
-        let Some(lines) = self.read_rules()? else { return Ok(HbaRules::default()) };
+    /// At a reload, a file that has gone or has no rule is an error, because it may be half written.
+    fn read(&self, state: &State, is_reload: bool) -> Result<Texts, Exit> {
+        let has_existed = state.copy.loaded.get(RULES_FILE).is_some_and(Option::is_some);
+        let text = match self.is_named || is_reload && has_existed {
+            true => read_limited(&self.rules).map(Some),
+            false => if_exists(read_limited(&self.rules)),
+        };
+        let text = text.map_err(|error| from_io(&self.rules, "read", &error))?;
+        let lines = parse(text.as_deref().unwrap_or(HbaRules::DEFAULT));
         if is_reload && lines.is_empty() {
             return Err(Exit::new(Code::Usage, format!("{} has no rule", self.rules.display())));
         }
-        let rules = rules::of_lines(&self.rules, lines)?;
-        self.is_required.store(true, Ordering::Relaxed);
-        Ok(rules)
+        let mut rules = HbaRules::new(lines).map_err(invalid(&self.rules))?;
+        let names_maps = !rules.maps().is_empty();
+        let maps = read_limited(&self.maps);
+        let maps = if names_maps && state.copy.record.text(MAPS_FILE).is_none() {
+            maps.map(Some)
+        } else if names_maps || uses_maps(&state.copy.record) {
+            if_exists(maps)
+        } else {
+            Ok(maps.ok())
+        };
+        let maps = maps.map_err(|error| from_io(&self.maps, "read", &error))?;
+        if let Some(maps) = &maps
+            && (names_maps || uses_maps(&state.copy.record))
+        {
+            rules.set_maps(parse_maps(maps)).map_err(invalid(&self.maps))?;
+        }
+        let (own_rules, rules) = text.as_deref().map(split_own_rules).unzip();
+        Ok(Texts { own_rules: own_rules.unwrap_or_default(), rules, maps })
     }
 
-    /// Returns the rows of `pg_hba_file_rules`. They show the file's current contents, which may
-    /// not have been loaded yet. If there is no file, the only row is the default rule.
-    pub fn shown_rules(&self) -> Vec<Vec<Datum>> {
-        match self.read_rules() {
-            Ok(Some(lines)) => numbered(&self.rules, &lines, row),
-            Ok(None) => {
-                let rule =
-                    if self.is_insecure { "host all all all trust" } else { HbaRules::DEFAULT };
-                let rules = parse(rule).into_iter().filter_map(|line| line.rule.ok());
-                rules.map(|rule| row(Some(1), [Datum::Null, Datum::Null], Ok(&rule))).collect()
-            }
-            Err(error) => vec![row(None, place(&self.rules, Datum::Null), Err(&error.message))],
+    /// Loads all files. After an error, the state is unchanged.
+    pub fn load(&self, state: &mut State, is_reload: bool) -> Result<(), Exit> {
+        let Texts { own_rules, rules, maps } = self.read(state, is_reload)?;
+        state.own_rules = own_rules;
+        let is_restored = std::mem::take(&mut state.copy.is_restored);
+        let when = state.occasion(is_restored);
+        let is_edited = state.copy.load(RULES_FILE, RULES_FILE, rules.as_deref(), when);
+        state.copy.load(MAPS_FILE, MAPS_FILE, maps.as_deref(), when);
+        let paths = key_files(&state.copy.record);
+        let places = Vec::from_iter(paths.iter().map(|path| self.place_of(path)));
+        let is_used = |place: &String| {
+            [RULES_FILE, MAPS_FILE].contains(&place.as_str()) || places.contains(place)
+        };
+        state.copy.loaded.retain(|place, _| is_used(place));
+        state.copy.borrowed.retain(is_used);
+        for path in &paths {
+            // `examine` reports a key file that cannot be read.
+            let _ = self.load_key_file(state, path, is_restored || is_edited);
+        }
+        Ok(())
+    }
+
+    fn place_of(&self, key_file: &Path) -> String {
+        self.folder.join(key_file).display().to_string()
+    }
+
+    fn load_key_file(&self, state: &mut State, path: &Path, is_edited: bool) -> io::Result<()> {
+        let (name, place, file) =
+            (key_file_name(path), self.place_of(path), self.folder.join(path));
+        let text = read_key_file(&file)?;
+        if data_directory_of(&file).is_some_and(|owner| !is_same_folder(owner, &self.data_dir)) {
+            state.copy.borrowed.insert(place.clone());
+        }
+        let when = state.occasion(is_edited);
+        let is_borrowed = state.is_shared() && state.copy.borrowed.contains(&place);
+        let copy = &mut state.copy;
+        let was_in_force = copy.record.text(&name).is_some_and(|old| copy.has_loaded(&place, old));
+        // Deleting the file revokes its keys.
+        if text.is_none() && was_in_force && !is_borrowed {
+            copy.load(&name, &place, Some(""), when);
+        }
+        copy.load(&name, &place, text.as_deref(), when);
+        Ok(())
+    }
+
+    /// Loads a key file, and returns its text in force.
+    pub fn key_file(&self, state: &mut State, path: &Path) -> io::Result<String> {
+        // The verifier may still ask for a file of the previous rules.
+        if !key_files(&state.copy.record).contains(path) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let loaded = self.load_key_file(state, path, false);
+        match state.copy.record.text(&key_file_name(path)) {
+            Some(text) => Ok(text.to_owned()),
+            None => Err(loaded.err().unwrap_or_else(|| io::ErrorKind::NotFound.into())),
         }
     }
 
-    /// Returns the rows of `pg_ident_file_mappings`, likewise.
-    pub fn shown_mappings(&self) -> Vec<Vec<Datum>> {
-        let file = self.rules.with_file_name(MAPS_FILE);
-        match read_limited(&file) {
-            Ok(text) => numbered(&file, &parse_maps(&text), mapping_row),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => {
-                vec![mapping_row(None, place(&file, Datum::Null), Err(&error.to_string()))]
+    /// Writes the rules and maps in force to the data directory. A failure is only logged.
+    pub fn rewrite(&self, state: &mut State) {
+        for (name, source) in [(RULES_FILE, &self.rules), (MAPS_FILE, &self.maps)] {
+            let is_source = source.ends_with(name) && is_same_folder(&self.folder, &self.data_dir);
+            if (is_source || state.is_shared())
+                && let Err(error) = self.rewrite_file(state, name, is_source)
+            {
+                tracing::warn!(%error, "could not write the access rules in force");
             }
         }
     }
-}
 
-fn place(file: &Path, line: Datum) -> [Datum; 2] {
-    [Datum::text(file.display().to_string()), line]
-}
+    /// Leaves a link alone, and an edit that is not loaded yet. The replaced text goes to `NAME.old`.
+    fn rewrite_file(&self, state: &mut State, name: &str, is_source: bool) -> Result<(), Exit> {
+        let file = self.data_dir.join(name);
+        let Some(in_force) = state.copy.record.text(name).map(str::to_owned) else { return Ok(()) };
+        if file.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
+            return Ok(());
+        }
+        let text =
+            if_exists(read_limited(&file)).map_err(|error| from_io(&file, "read", &error))?;
+        let (own_rules, shared) = split(name, text.as_deref().unwrap_or(""));
+        if let Some(text) = &text {
+            if shared == in_force || is_source && !state.copy.has_loaded(name, &shared) {
+                return Ok(());
+            }
+            write_private(&file.with_added_extension("old"), text.as_bytes())?;
+        }
+        write_private(&file, format!("{own_rules}{in_force}").as_bytes())?;
+        if is_source {
+            state.copy.note(name, Some(&in_force));
+        }
+        tracing::info!(file = %file.display(), "wrote the cluster's access rules");
+        Ok(())
+    }
 
-/// The rows of a file's lines, of which the valid ones are numbered.
-fn numbered<T>(
-    file: &Path,
-    lines: &[Line<T>],
-    row: fn(Option<i32>, [Datum; 2], Result<&T, &str>) -> Vec<Datum>,
-) -> Vec<Vec<Datum>> {
-    let mut correct = 0;
-    let rows = lines.iter().map(|Line { number, rule }| {
-        correct += i32::from(rule.is_ok());
-        let place = place(file, integer(*number));
-        row(rule.is_ok().then_some(correct), place, rule.as_ref().map_err(String::as_str))
-    });
-    rows.collect()
-}
-
-fn mapping_row(
-    number: Option<i32>,
-    [file, line]: [Datum; 2],
-    mapping: Result<&Mapping, &str>,
-) -> Vec<Datum> {
-    let texts = match mapping {
-        Ok(one) => [Some(&*one.map), Some(&*one.identity), Some(&*one.role.text), None],
-        Err(error) => [None, None, None, Some(error)],
-    };
-    let mut row = vec![number.map_or(Datum::Null, Datum::Int4), file, line];
-    row.extend(texts.map(|text| text.map_or(Datum::Null, Datum::text)));
-    row
-}
-
-fn integer(number: usize) -> Datum {
-    Datum::Int4(i32::try_from(number).unwrap_or(i32::MAX))
-}
-
-fn texts<'a>(texts: impl Iterator<Item = &'a str>) -> Datum {
-    Datum::Array(Arc::new(Array::from_elements(oid::TEXT, texts.map(Datum::text).collect())))
-}
-
-fn row(number: Option<i32>, [file, line]: [Datum; 2], rule: Result<&Rule, &str>) -> Vec<Datum> {
-    let mut row = vec![number.map_or(Datum::Null, Datum::Int4), file, line];
-    match rule {
-        Ok(rule) => {
-            let names = |names: &[Name]| texts(names.iter().map(|name| name.text.as_str()));
-            let [address, mask] = match rule.addresses {
-                Addresses::All if rule.connection == "local" => [Datum::Null, Datum::Null],
-                Addresses::All => [Datum::text("all"), Datum::Null],
-                Addresses::Network { address, mask } => {
-                    [address, mask].map(|part| Datum::text(part.to_string()))
+    /// Warns of the files that are outdated, or would prevent a restart. A file that has become equal
+    /// to the text in force counts as loaded, so that it cannot later look like an edit.
+    pub fn examine(&self, state: &mut State) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut found = Vec::new();
+        for (name, file) in [(RULES_FILE, &self.rules), (MAPS_FILE, &self.maps)] {
+            // Reading a pipe again would block.
+            if file.is_file()
+                && let Ok(text) = read_limited(file)
+            {
+                let remedy = format!("Copy {} over it", self.data_dir.join(name).display());
+                let shown = file.display().to_string();
+                found.push((name.to_owned(), name.to_owned(), shown, split(name, &text).1, remedy));
+            }
+        }
+        for path in key_files(&state.copy.record) {
+            let (name, place) = (key_file_name(&path), self.place_of(&path));
+            match read_key_file(&self.folder.join(&path)) {
+                Ok(Some(text)) => {
+                    let remedy = "Delete it, or copy the current one over it".to_owned();
+                    found.push((name, place.clone(), place, text, remedy));
                 }
-            };
-            let own = rule.options.iter().map(String::as_str);
-            let options = Vec::from_iter(own.chain(rule.client_certificate.option()));
-            row.extend([
-                Datum::text(rule.connection),
-                names(&rule.databases),
-                names(&rule.users),
-                address,
-                mask,
-                Datum::text(rule.method),
-                if options.is_empty() { Datum::Null } else { texts(options.into_iter()) },
-                Datum::Null,
-            ]);
+                Ok(None) => {}
+                Err(error) => {
+                    warnings.push(format!("{place} cannot be read ({error}). Correct that."))
+                }
+            }
         }
-        Err(error) => {
-            row.extend(std::iter::repeat_n(Datum::Null, 7));
-            row.push(Datum::text(error));
+        for (name, place, shown, text, remedy) in found {
+            let Some(in_force) = state.copy.record.text(&name) else { continue };
+            if in_force == text {
+                state.copy.note(&place, Some(&text));
+            } else if state.copy.has_loaded(&place, &text) {
+                warnings.push(format!(
+                    "{shown} is outdated, and the cluster's version applies instead. {remedy} before you edit it."
+                ));
+            }
         }
+        if (self.rules.is_file() || !self.rules.exists())
+            && let Err(Exit { message, .. }) = self.read(state, false)
+        {
+            warnings.push(format!(
+                "The node cannot start again with its access rules ({message}). Correct that."
+            ));
+        }
+        warnings
     }
-    row
+
+    pub fn shown_rules(&self, state: &State) -> Shown {
+        shown(state, (RULES_FILE, &self.rules), &state.own_rules, HbaRules::DEFAULT)
+    }
+
+    pub fn shown_maps(&self, state: &State) -> Shown {
+        shown(state, (MAPS_FILE, &self.maps), "", "")
+    }
+}
+
+/// As in PostgreSQL, a view shows an edit before it is loaded, so that it can be checked.
+fn shown(state: &State, (name, file): (&str, &Path), own: &str, default: &'static str) -> Shown {
+    let in_force = state.copy.record.text(name);
+    let is_outdated = |text: &str| {
+        let shared = split(name, text).1;
+        in_force.is_some_and(|in_force| in_force != shared) && state.copy.has_loaded(name, &shared)
+    };
+    match (if_exists(read_limited(file)), in_force) {
+        (Err(error), _) => Shown::Unreadable(file.to_owned(), error.to_string()),
+        (Ok(Some(text)), _) if !is_outdated(&text) => Shown::File(file.to_owned(), text),
+        (Ok(_), Some(text)) => Shown::InForce(format!("{own}{text}")),
+        (Ok(_), None) => Shown::Default(default),
+    }
 }

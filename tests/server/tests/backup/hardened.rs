@@ -28,6 +28,7 @@ const HOST: &str = "db.example.test";
 const KEY: &str = "the-archive-key-0123456789abcdef-0123456789";
 const WRITES_PER_STEP: u64 = 20;
 const SCHEMA: &str = "create role ann login; create role bob login; create role app login;
+                      create role eve login;
                       create role intern login password 'p'; create table t (id int primary key)";
 
 fn text(path: &Path) -> &str {
@@ -189,7 +190,7 @@ fn start_blue(store: &Store, authority: &Path) -> Server {
     copy(&authority.join("ca.crl"), &data.join("certs/ca.crl"));
     succeeded(command::run(&data, &["token", "--new-key", "--token-dir", text(&own)]));
     let rules = format!(
-        "host all intern all reject\nhostssl all ann,bob all cert\nhost all admin all md5\n\
+        "host all intern all reject\nhostssl all ann,bob,eve all cert\nhost all admin all md5\n\
          host all app all jwt map=apps jwks={}",
         text(&own.join("jwks.json"))
     );
@@ -243,6 +244,7 @@ async fn change_the_primary_in_every_way(store: Store) {
     ["ann", "bob", "eve"].iter().for_each(|name| cert(&ca, &["create-client", name]));
     for name in ["client.crt", "client.key"] {
         copy(&ca.join("client-bob").join(name), &path("bob").join(name));
+        copy(&ca.join("client-eve").join(name), &path("eve").join(name));
     }
     cert(&ca, &["revoke-client", "bob"]);
     let mut server = start_blue(&store, &ca);
@@ -263,6 +265,7 @@ async fn change_the_primary_in_every_way(store: Store) {
         tls: Tls::presenting(&server, &folder),
         ..admin.clone()
     };
+    let eve = with("eve", path("eve"));
     let others = vec![
         (with("ann", ca.join("client-ann")), true),
         (with("bob", path("bob")), false),
@@ -285,11 +288,9 @@ async fn change_the_primary_in_every_way(store: Store) {
 
     cert(&ca, &["revoke-client", "eve"]);
     copy(&ca.join("ca.crl"), &green.0.join("certs/ca.crl"));
-    let refusal = || blue_green(&blue, &green.0, &["rollback", "--dry-run"]).stderr;
-    let is_refused = || refusal().contains("blue lacks the same revocation list").then_some(());
-    assert!(poll_with_backoff(LIMIT, is_refused).is_some(), "{}", refusal());
-    switch(&blue, &green.0, &["rollback", "--dry-run", "--allow-different=revocations"]);
-    copy(&ca.join("ca.crl"), &blue.join("certs/ca.crl"));
+    let reload = admin.connect().await.expect("a login");
+    assert_eq!(rows(&reload, "select pg_reload_conf()").await, ["t"]);
+    clients.others.push((eve, false));
     switch(&blue, &green.0, &["rollback"]);
     clients.check(&blue, "after_rollback").await;
 

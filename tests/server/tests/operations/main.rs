@@ -1,5 +1,6 @@
 //! Operating a node: startup, crashes, disks, clocks, recycling, consistency checks and upgrades.
 
+mod access;
 mod addresses;
 mod certificates;
 mod check;

@@ -156,9 +156,8 @@ async fn failed_reload_keeps_the_access_rules_and_is_reported() {
         assert_eq!(reload().await, "t");
         expect(&server, "access_rules", None);
         fs::remove_file(file).expect("removed");
-        match broken {
-            Some(text) => drop(write(&data, "pg_hba.conf", text)),
-            None => expect(&server, "access_rules", Some("is missing")),
+        if let Some(text) = broken {
+            write(&data, "pg_hba.conf", text);
         }
         assert_eq!(reload().await, "f");
         expect(&server, "access_rules", Some(reason));
@@ -224,18 +223,24 @@ async fn missing_invalid_and_writable_trust_files_are_reported() {
         "hostssl all ann all cert\nhost all app all jwt jwks=jwks.json\nhost all all all md5";
     let rules = write(path, "rules", text);
     let options = ["--ca-dir", &ca.to_string_lossy(), "--hba-file", &rules];
-    let server = Server::start(Options::secure().with(&options));
+    let mut server = Server::start(Options::secure().with(&options));
     connect(&server).await.batch_execute("create role ann login").await.expect("a role");
     let ann = Tls::presenting(&server, &ca.join("client-ann"));
-    let is_admitted =
-        async || connect_through(ann.clone(), config(&server).user("ann")).await.is_ok();
-    assert!(is_admitted().await);
+    let is_admitted = async |server: &Server| {
+        connect_through(ann.clone(), config(server).user("ann")).await.is_ok()
+    };
+    assert!(is_admitted(&server).await);
     cert(&["revoke-client", "ann"]);
-    assert!(poll_async(LIMIT, async || (!is_admitted().await).then_some(())).await.is_some());
+    let is_refused = async || (!is_admitted(&server).await).then_some(());
+    assert!(poll_async(LIMIT, is_refused).await.is_some());
+    rows(&connect(&server).await, "select pg_reload_conf()").await;
 
     fs::rename(ca.join("ca.crl"), path.join("away")).expect("renamed");
-    expect(&server, "certificates", Some("ca.crl is missing"));
-    assert!(!is_admitted().await);
+    server.kill();
+    server.restart();
+    assert!(!is_admitted(&server).await);
+    write(&ca, "ca.crl", "damaged");
+    expect(&server, "certificates", Some("ca.crl cannot be used"));
     fs::rename(path.join("away"), ca.join("ca.crl")).expect("renamed");
     expect(&server, "certificates", None);
 
@@ -262,7 +267,11 @@ fn promoted_standby_warns_of_what_it_lacks_until_that_is_mended_or_accepted() {
     let mut west =
         global::standby(&east, Options::adjudicators(1).with(&["--qp-isolation=process"]));
     let missing = json!(["--audit ddl", "a backup archive", "a backup retention of 30d"]);
-    assert_eq!(global::run(&west, &["switchover", "--dry-run"]).1["missing"], missing);
+    for (allowed, outcome) in [("audit", "refused"), ("audit,backup", "dry_run")] {
+        let planned = ["switchover", "--dry-run", "--timeout=8s", "--allow-different", allowed];
+        let (_, report) = global::run(&west, &planned);
+        assert_eq!((&report["missing"], &report["outcome"]), (&missing, &json!(outcome)));
+    }
     expect(&west, "former_primary", None);
     east.kill();
     west.kill();
@@ -292,7 +301,8 @@ fn restarted_node_does_not_take_peers_with_unknown_inventories_for_complete() {
     let founder = global::standby_of(&east, audited.clone());
     let mut west = forming::nodes_of(vec![founder, plain, audited], None);
     let missing = json!(["--audit ddl"]);
-    let planned = || global::run(&west[0], &["switchover", "--dry-run"]).1;
+    let planned =
+        || global::run(&west[0], &["switchover", "--dry-run", "--allow-different=audit"]).1;
     assert!(poll(LIMIT, || (planned()["missing"] == missing).then_some(())).is_some());
     east.kill();
     west[2].kill();

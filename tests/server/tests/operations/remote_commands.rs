@@ -116,7 +116,7 @@ async fn superuser_operates_a_cluster_from_elsewhere_and_other_roles_are_refused
 
     assert_fails(&laptop.run(&standby, ann, "cluster switchover"), 1, "not a superuser");
     assert_eq!(global::status(&standby)["role"], "standby");
-    laptop.succeed(&standby, boss, "cluster switchover");
+    laptop.succeed(&standby, boss, "cluster switchover --allow-different audit,backup");
     global::wait_role(&standby, "primary", 2);
     assert!(!(audit.text() + &first.log()).contains("of:boss"));
 }

@@ -19,7 +19,7 @@ fn marker(node: &Server) -> Value {
 
 /// Restarts a node after removing the cluster version from its `quorate.json`, so that it starts at
 /// cluster version 1.
-fn restart_at_version_1(node: &mut Server, format: u32) {
+pub fn restart_at_version_1(node: &mut Server, format: u32) {
     node.kill();
     let mut marker = marker(node);
     marker["format"] = format.into();

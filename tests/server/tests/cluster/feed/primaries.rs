@@ -184,8 +184,9 @@ async fn switchover_names_a_slot_whose_unread_changes_the_standby_lacks() {
     wait_for(&third, states, "unreserved reserved").await;
     run(&second, "insert into t values (2)").await;
 
-    for report in [global::run(&third, &["switchover", "--dry-run"]).1, global::switchover(&third)]
-    {
+    for more in [&["--dry-run"][..], &[]] {
+        let arguments = [&["switchover", "--allow-different=slots"], more].concat();
+        let (_, report) = global::run(&third, &arguments);
         assert_eq!(report["lost_slots"], json!(["behind"]));
         assert!(report["message"].to_string().contains("slot behind cannot be read"), "{report}");
     }

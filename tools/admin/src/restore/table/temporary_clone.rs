@@ -72,6 +72,7 @@ impl<'a> TemporaryClone<'a> {
         // Protect the archive's files from deletion with a pin. Use `PinKind::Restore`, because a
         // pin of that kind expires if this process is killed.
         archive::restore::clone_as(archive, &clone.pin, PinKind::Restore, at, &engine)?;
+        data_directory::access::restore(&path, archive, at)?;
         write_identity(lock, archive)?;
         write_private(&path.join("pg_hba.conf"), ACCESS_RULES.as_bytes())?;
         Ok(clone)

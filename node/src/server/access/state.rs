@@ -1,0 +1,233 @@
+//! The rules that a node enforces, and how they differ from those that its cluster stores.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use data_directory::access::{FILE, NodeCopy, Occasion, Rank, Record};
+use data_directory::{MAPS_FILE, RULES_FILE};
+use gateway::HbaRules;
+use gateway::hba::{parse, parse_maps};
+use membership::{Identity, Role};
+use node_inventory::describe::Sharing;
+use protocol::Feature;
+use runtime::clock::machine_time;
+
+const KEY_FILE_PREFIX: &str = "the key file ";
+
+/// What a node has last read from its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Followed {
+    /// The digest of the stored record; `None` if there is none.
+    pub digest: Option<String>,
+    /// The cluster version permits storing one.
+    pub may_store: bool,
+}
+
+pub(super) struct State {
+    pub copy: NodeCopy,
+    /// The copy as it is on disk.
+    pub saved: NodeCopy,
+    /// The rules at the top of the node's file that apply to this node alone, before all others.
+    pub own_rules: String,
+    role: Role,
+    /// The rules belong to the cluster. Before cluster version 7, each node has its own.
+    is_shared: bool,
+    /// The cluster's record; `None` until the node can read rows.
+    stored: Option<(Record, Followed)>,
+    /// The record and the own rules that the listeners have.
+    enforced: Option<(Record, String)>,
+}
+
+/// Why a part of a node's copy is not in the cluster's record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Difference {
+    Newer,
+    Kept,
+}
+
+/// How a node's copy relates to the cluster's record.
+#[derive(Default)]
+pub(super) struct Standing {
+    pub followed: Option<Followed>,
+    pub sharing: Sharing,
+    /// The node has something to add to the cluster's record.
+    pub has_news: bool,
+    has_own_rules: bool,
+    is_witness: bool,
+    differences: Vec<(String, Difference)>,
+}
+
+/// The name in a [`Record`] of a file that a token rule names by `path`.
+pub(super) fn key_file_name(path: &Path) -> String {
+    format!("{KEY_FILE_PREFIX}{}", path.display())
+}
+
+/// Every text was valid when it was loaded. If this release rejects one, nobody can log in by it.
+fn rules_of(own_rules: &str, record: &Record) -> HbaRules {
+    let text = record.text(RULES_FILE).unwrap_or(HbaRules::DEFAULT);
+    let rules = HbaRules::new(parse(&format!("{own_rules}{text}")));
+    let mut rules = rules.or_else(|_| HbaRules::new(parse(own_rules))).expect("valid own rules");
+    if let Err((line, error)) = rules.set_maps(parse_maps(record.text(MAPS_FILE).unwrap_or(""))) {
+        tracing::debug!(line, error, "ignoring invalid identity maps");
+    }
+    rules
+}
+
+/// The paths of the key files, as the record's rules have them.
+pub(super) fn key_files(record: &Record) -> BTreeSet<PathBuf> {
+    rules_of("", record).key_files().map(Path::to_owned).collect()
+}
+
+pub(super) fn uses_maps(record: &Record) -> bool {
+    !rules_of("", record).maps().is_empty()
+}
+
+/// Removes the files that the rules do not name, so that a later rule cannot bring old keys back.
+pub(super) fn forget_unused_files(record: &mut Record) {
+    let mut used = BTreeSet::from_iter(key_files(record).iter().map(|path| key_file_name(path)));
+    used.insert(RULES_FILE.to_owned());
+    used.extend(uses_maps(record).then(|| MAPS_FILE.to_owned()));
+    record.files.retain(|name, _| used.contains(name));
+}
+
+/// The stored record with what `copy` has that is newer; `None` if it has nothing.
+pub(super) fn successor(stored: &Record, copy: &Record) -> Option<Record> {
+    let mut copy = copy.clone();
+    // A file that was cut short on one node must not lock the clients out of all.
+    if copy.text(RULES_FILE).is_some_and(|text| parse(text).is_empty()) {
+        copy.files.clear();
+    }
+    let mut next = stored.clone();
+    next.add_newer(&copy);
+    forget_unused_files(&mut next);
+    (next != *stored).then_some(next)
+}
+
+impl State {
+    /// A node whose copy is damaged begins like a new one, and gets the record from its cluster.
+    pub fn open(data_dir: &Path, identity: &Identity) -> State {
+        let saved: NodeCopy = FILE
+            .read_json(data_dir)
+            .inspect_err(|error| tracing::warn!(%error, "ignoring the copy of the access rules"))
+            .unwrap_or_default()
+            .unwrap_or_default();
+        let is_shared = identity.cluster_version.has(Feature::ClusterAccess);
+        let mut copy = saved.clone();
+        copy.was_separate |= !is_shared && identity.role.serves_sql();
+        State {
+            copy,
+            saved,
+            own_rules: String::new(),
+            role: identity.role,
+            is_shared,
+            stored: None,
+            enforced: None,
+        }
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    pub fn occasion(&self, is_new_file_edited: bool) -> Occasion {
+        match (self.is_shared, self.role.serves_sql()) {
+            (true, _) => Occasion::Shared { now: machine_time().0, is_new_file_edited },
+            (false, true) => Occasion::Separate(Rank::Kept),
+            // The file of a node without clients has protected nobody, and may be of any age.
+            (false, false) => Occasion::Separate(Rank::Found),
+        }
+    }
+
+    pub fn rules(&self) -> HbaRules {
+        rules_of(&self.own_rules, &self.copy.record)
+    }
+
+    pub fn is_enforced(&self) -> bool {
+        self.enforced.as_ref().is_some_and(|(record, own_rules)| {
+            *record == self.copy.record && *own_rules == self.own_rules
+        })
+    }
+
+    pub fn mark_enforced(&mut self) {
+        self.enforced = Some((self.copy.record.clone(), self.own_rules.clone()));
+    }
+
+    pub fn enforce_again(&mut self) {
+        self.enforced = None;
+    }
+
+    pub fn absorb(&mut self, stored: Record, followed: Followed) {
+        // A standby can receive the record before its own cluster version permits one.
+        self.is_shared |= followed.may_store || followed.digest.is_some();
+        if let Some(rules) = stored.files.get(RULES_FILE)
+            && std::mem::take(&mut self.copy.was_separate)
+            && rules.rank <= Rank::Kept
+            && self.copy.record.text(RULES_FILE).is_none()
+            && rules_of("", &stored).trusts_anybody()
+        {
+            // This node has asked every client for a password, and nobody has decided otherwise.
+            self.copy.record.set(RULES_FILE, &format!("{}\n", HbaRules::DEFAULT), Rank::Kept);
+        }
+        self.copy.record.follow(&stored);
+        self.stored = Some((stored, followed));
+    }
+
+    pub fn standing(&self) -> Standing {
+        let has_own_rules = !self.own_rules.is_empty();
+        let Some((stored, followed)) = &self.stored else {
+            return Standing { has_own_rules, ..Standing::default() };
+        };
+        let own = &self.copy.record;
+        let files =
+            own.files.iter().filter(|(name, file)| stored.text(name) != Some(file.text.as_str()));
+        let mut differences = Vec::from_iter(files.map(|(name, file)| {
+            let rank = stored.files.get(name).map(|file| file.rank);
+            let is_kept = file.rank == Rank::Kept && rank == Some(Rank::Kept);
+            (name.clone(), if is_kept { Difference::Kept } else { Difference::Newer })
+        }));
+        let has_stored_rules = differences.is_empty() && !has_own_rules;
+        if !stored.has_revocations_of(own) {
+            differences.push(("ca.crl".to_owned(), Difference::Newer));
+        }
+        if !self.is_shared {
+            differences.clear();
+        }
+        Standing {
+            followed: Some(followed.clone()),
+            sharing: Sharing { is_shared: self.is_shared, has_stored_rules },
+            has_news: followed.may_store && own != stored && successor(stored, own).is_some(),
+            has_own_rules,
+            is_witness: self.role == Role::Witness,
+            differences,
+        }
+    }
+}
+
+impl Standing {
+    /// Whether the cluster has all that this node's copy has, or stores no rules at all.
+    pub fn is_stored(&self) -> bool {
+        self.differences.is_empty()
+    }
+
+    pub fn warnings(&self, is_standby: bool) -> Vec<String> {
+        let differences = self.differences.iter().map(|(name, difference)| {
+            let cause = match difference {
+                Difference::Kept => {
+                    "It differed from another node's before the upgrade. Edit it on one node to suit all nodes, and reload that node."
+                }
+                Difference::Newer if is_standby => {
+                    "A standby cannot change the primary's. Make the change on a node of the primary."
+                }
+                Difference::Newer if self.is_witness => {
+                    "A witness cannot change the cluster's. Make the change on another node."
+                }
+                Difference::Newer => "The cluster has not stored it yet, which needs a quorum.",
+            };
+            format!("This node's version of {name} applies only here. {cause}")
+        });
+        let own_rules = self.has_own_rules.then(|| {
+            "The first rule of pg_hba.conf lets anybody on this machine log in as admin. Remove it, and reload.".to_owned()
+        });
+        differences.chain(own_rules).collect()
+    }
+}
