@@ -109,6 +109,12 @@ pub enum ReplicaRequest {
         local: SlotSet,
         request: Box<ReplicaRequest>,
     },
+    /// Asks which of `keys` have a version after `since`. This request exists since cluster
+    /// version 7.
+    WrittenAfter {
+        keys: Vec<Bytes>,
+        since: Timestamp,
+    },
 }
 
 impl ReplicaRequest {
@@ -140,7 +146,9 @@ impl ReplicaRequest {
     /// The slots that a replica must hold to answer this request.
     pub fn slots(&self) -> SlotSet {
         match self {
-            ReplicaRequest::Keys(keys) | ReplicaRequest::Changes { keys, .. } => {
+            ReplicaRequest::Keys(keys)
+            | ReplicaRequest::Changes { keys, .. }
+            | ReplicaRequest::WrittenAfter { keys, .. } => {
                 keys.iter().filter_map(|key| slot_of(key)).collect()
             }
             ReplicaRequest::Range { share, .. } => (*share).into(),
@@ -204,6 +212,8 @@ pub enum ReplicaResponse {
         response: Box<ReplicaResponse>,
         rows: Vec<(Bytes, Bytes)>,
     },
+    /// The answer to [`ReplicaRequest::WrittenAfter`], for each key.
+    Written(Vec<bool>),
 }
 
 /// The client for the replicas on other nodes.
@@ -485,6 +495,31 @@ impl ReadStorage for Scattered {
         };
         let local = Cursor::new(Arc::clone(&self.here), request, SlotSet::ALL, pin);
         Ok(Box::new(local.continuing_on(Arc::clone(&self.replicas))))
+    }
+
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        match self.here.written_after(keys, since, tau) {
+            Err(ReadError::NotHeld | ReadError::Corrupt(_)) => {}
+            local => return local,
+        }
+        let mut written = vec![false; keys.len()];
+        let request = |keys| ReplicaRequest::WrittenAfter { keys, since };
+        let take = |places: &[usize], response: &mut ReplicaResponse| match response {
+            ReplicaResponse::Written(found) if found.len() == places.len() => {
+                for (place, is_written) in places.iter().zip(found) {
+                    written[*place] = *is_written;
+                }
+                places.len()
+            }
+            _ => 0,
+        };
+        self.ask_for_keys(keys, (tau, tau), None, request, take)?;
+        Ok(written)
     }
 
     fn changed_keys(

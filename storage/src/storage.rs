@@ -669,6 +669,17 @@ impl ReadStorage for Storage {
         Timestamp(self.staged_changed_at.load(Ordering::Acquire))
     }
 
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        self.check_watermark(tau)?;
+        let is_newer = |key: &Bytes| Ok(self.written_at(key)?.is_some_and(|at| at > since));
+        self.slots.read(tau, |held| has_all(held, keys), || keys.iter().map(is_newer).collect())
+    }
+
     fn changed_keys(
         &self,
         keys: &[Bytes],

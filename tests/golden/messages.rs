@@ -10,12 +10,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const RELEASED: [&str; 5] = [
+const RELEASED: [&str; 6] = [
     include_str!("messages-2.txt"),
     include_str!("messages-3.txt"),
     include_str!("messages-4.txt"),
     include_str!("messages-5.txt"),
     include_str!("messages-6.txt"),
+    include_str!("messages-7.txt"),
 ];
 
 pub type Checked = Result<(), Box<dyn Error>>;

@@ -6,6 +6,7 @@
 //! | `directory` | [`Directory`], as JSON | when it changes |
 //! | `checkpoint` | a standby's position, as JSON | by every transaction on this table, so that any two of them conflict |
 //! | `read-only` | nothing; present unless the cluster is a primary | with a schema change of this table; see [`crate::WriteFence`] |
+//! | `failover` | [`Failover`] | by a failover |
 //!
 //! None of them is replicated or backed up.
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 use archive::stream::StreamPosition;
 use archive::{Source, history};
 use bytes::Bytes;
-use change_feed::lineage::read_only_key;
+use change_feed::lineage::{Failover, read_only_key};
 use protocol::adjudication::Commit;
 use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix};
 use protocol::storage::ReadStorage;
@@ -137,6 +138,14 @@ pub fn writes_between(before: Option<&Record>, after: &Record) -> (Vec<Write>, V
     }
     writes.push(write(read_only_key(), (!is_writable).then(Bytes::new)));
     (writes, vec![SchemaUse::Definition(REPLICATION_TABLE)])
+}
+
+/// The write that records a failover, if the change from `before` to `after` is one.
+fn failover_between(before: &State, after: &State) -> Option<Write> {
+    let own = after.history().last()?;
+    let failover = Failover { epoch: own.id.epoch, start: own.start.watermark };
+    let is_failover = after.is_writable() && own.id.is_forced && own.id != before.timeline();
+    is_failover.then(|| Write { key: Failover::key(), value: Some(failover.encode()), class: None })
 }
 
 /// Runs blocking `work`, such as a read of storage or a journal, from async code.
@@ -267,6 +276,9 @@ impl Store {
         let (mut writes, row_deltas) = changes.to_request();
         let (own, schema) = writes_between(before, after);
         writes.extend(own);
+        if self.version.has(Feature::GuardedReplay) {
+            writes.extend(before.and_then(|before| failover_between(&before.state, &after.state)));
+        }
         let now = Duration::from_nanos(self.clock.now().latest.0);
         let time = uuid::Timestamp::from_unix(uuid::NoContext, now.as_secs(), now.subsec_nanos());
         let id = TransactionId(Uuid::new_v7(time));

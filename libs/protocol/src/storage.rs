@@ -315,6 +315,16 @@ pub trait ReadStorage: Send + Sync {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError>;
 
+    /// For each of `keys`, whether its newest version, which may be later than `tau`, was committed
+    /// after `since`. Unlike [`ReadStorage::changed_keys`], this needs no old versions, and
+    /// therefore misses a deletion that has been garbage collected. Requires cluster version 7.
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError>;
+
     /// Whether reads of user rows are requests to another process or node, and so are worth
     /// batching.
     fn is_remote(&self) -> bool;

@@ -9,7 +9,7 @@ use archive::WallTime;
 use protocol::transaction::DecidedTransaction;
 use query_processor::Services;
 use query_processor::logical::commit_description::{
-    CommitDescriber, CommitDescription, SCRIPT_HEADER,
+    CommitDescriber, CommitDescription, SCRIPT_FOOTER, SCRIPT_HEADER,
 };
 use replication::service::{Describer, LostCommits};
 use runtime::Clock;
@@ -35,6 +35,10 @@ impl LostCommits for Export {
 
     fn script_header(&self) -> &str {
         SCRIPT_HEADER
+    }
+
+    fn script_footer(&self) -> &str {
+        SCRIPT_FOOTER
     }
 
     fn describe(

@@ -16,13 +16,13 @@ use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_sequence;
 use crate::execution::peers::ask_cluster;
-use crate::services::Services;
 use crate::services::peers::Request;
 use crate::services::sequences::counter::{Counter, decode, encode, limit_error, reserve};
 use crate::services::sequences::rows::{Stored, key};
 use crate::services::sequences::{
     Definition, Draw, OrderedRequest, Sequence, ValuesRequest, definition_of,
 };
+use crate::services::{Services, interruptible};
 use crate::shortcuts::Shortcut;
 use crate::transaction::{Transaction, read_only_error};
 
@@ -181,6 +181,36 @@ pub fn set_sequence_value(
         // the new value.
         ask_cluster(environment, Request::CatchUp(services.storage.changed_at())).map(drop)
     })
+}
+
+/// Like `setval`, but never moves the sequence back, even while other sessions draw values.
+pub fn advance_sequence(
+    environment: &StatementEnvironment,
+    oid: Oid,
+    value: i64,
+    is_called: bool,
+) -> SqlResult<()> {
+    let (relation, definition) = find_sequence(&environment.catalog, oid)?;
+    let (definition, _) = newest_definition(environment, relation, definition)?;
+    let direction = i128::from(definition.increment.signum());
+    let is_behind = |(last, was_called): (i64, bool)| {
+        (direction * i128::from(last), was_called) < (direction * i128::from(value), is_called)
+    };
+    if !is_behind(read_sequences(environment, &[oid])?[0]) {
+        return Ok(());
+    }
+    let wanted = Counter::set(&definition, &relation.name, value, is_called)?;
+    let services = &environment.services;
+    // The new epoch discards the nodes' blocks, which may have values before `value`.
+    let advance = |tau| {
+        let stored = Stored::read(&*services.storage, oid, tau)?.counter(&definition)?;
+        let counter = if is_behind(stored.shown(&definition)) { wanted } else { stored };
+        Ok((Stored::in_new_epoch(counter).update(oid), ()))
+    };
+    interruptible::block_on(services, services.committer.run_internal_transaction(advance))?;
+    services.shared.sequences.forget(oid);
+    environment.session.fetched_values.forget(oid);
+    ask_cluster(environment, Request::CatchUp(services.storage.changed_at())).map(drop)
 }
 
 /// `last_value` and `is_called` of each sequence, with at most one round trip to other nodes.

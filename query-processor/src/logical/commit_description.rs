@@ -11,11 +11,11 @@
 //! Index entries and statistics are omitted.
 
 mod ddl;
+mod dependencies;
 mod history;
 mod large_values;
 mod old_rows;
 mod printer;
-mod rewrites;
 mod rows;
 mod script;
 mod spool;
@@ -40,12 +40,12 @@ use serde::Serialize;
 use types::{Oid, SqlResult};
 use uuid::Uuid;
 
-use self::history::{History, Redefinition};
+use self::history::{Catalogs, History, Redefinition};
 use self::old_rows::OldRows;
 use self::printer::{Printer, literal};
 use self::rows::RowChange;
-pub use self::script::HEADER as SCRIPT_HEADER;
-use self::script::{Replay, Script, without_views};
+pub use self::script::{FOOTER as SCRIPT_FOOTER, HEADER as SCRIPT_HEADER};
+use self::script::{Replay, Script, fail_if};
 use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
@@ -240,7 +240,7 @@ impl CommitDescriber {
             early_counters: HashMap::new(),
             last_printer: None,
         };
-        Ok(CommitDescriber { script: Script::new(folder)?, commits })
+        Ok(CommitDescriber { script: Script::new(fork, folder)?, commits })
     }
 
     /// Scans a commit that a failover lost, looking for catalog changes and for rows of large
@@ -283,10 +283,9 @@ impl CommitDescriber {
         }
         let line =
             CommitDescription { xid: xid_of(commit), large_transaction: None, changes: Vec::new() };
-        let replay = self.script.transaction(title, sql);
+        let replay = self.script.transaction(commit.id, title, sql);
         let mut output = Output { replay, emit, line, line_bytes: 0, has_lines: false };
         commits.describe(commit, &mut output)?;
-        output.replay.commit()?;
         if !output.line.changes.is_empty() {
             output.end_line()?;
         }
@@ -318,33 +317,10 @@ impl Commits {
                 out.push(change, 0)?;
             }
         }
-        let mut last = None;
-        if !changes.is_empty() {
-            // Choose the database in which to replay the DDL. It must have a catalog both before
-            // and after the commit, which rules out a database that this commit creates or drops.
-            let is_usable = |database: &Oid| {
-                *database != BOOTSTRAP_DATABASE
-                    && before.contains_key(database)
-                    && self.history.catalogs.contains_key(database)
-            };
-            let database = changes.iter().map(|change| change.database).find(is_usable);
-            let database = database.unwrap_or(BOOTSTRAP_DATABASE);
-            let old = self.printer(&before[&database])?;
-            let new = self.printer(&self.history.catalogs[&database].clone())?;
-            let plan = ddl::plan(&old, &new, &changes, self.old_rows.storage_has_fork())?;
-            if !self.history.is_exact() || changes.iter().any(|change| !change.is_known) {
-                out.replay.stop(&old, UNKNOWN_CATALOG)?;
-            }
-            plan.stops.iter().try_for_each(|reason| out.replay.stop(&old, reason))?;
-            for table in plan.replaced.iter().filter_map(|oid| old.catalog.relation(*oid)) {
-                let check = rewrites::check_rows(&self.services, (&old, table), tau)?;
-                out.replay.statements(&old, &check)?;
-            }
-            if !plan.before_rows.is_empty() {
-                out.replay.statements(&old, &plan.before_rows)?;
-            }
-            last = Some((old, plan.after_rows)).filter(|(_, text)| !text.is_empty());
-        }
+        let last = match changes.is_empty() {
+            true => None,
+            false => self.describe_definitions(&before, &changes, &mut out.replay)?,
+        };
         for table in new_tables {
             self.describe_ahead(table, commit, out)?;
         }
@@ -361,7 +337,50 @@ impl Commits {
         if let Some((printer, text)) = last {
             out.replay.statements(&printer, &text)?;
         }
+        out.replay.commit()?;
         self.describe_counters(commit, &changes, out)
+    }
+
+    /// Writes the DDL that precedes the commit's rows, and returns the DDL that follows them.
+    fn describe_definitions(
+        &mut self,
+        before: &Catalogs,
+        changes: &[Redefinition],
+        replay: &mut Replay<'_>,
+    ) -> SqlResult<Option<(Arc<Printer>, String)>> {
+        // Choose the database in which to replay the DDL. It must have a catalog both before and
+        // after the commit, which rules out a database that this commit creates or drops.
+        let is_usable = |database: &Oid| {
+            *database != BOOTSTRAP_DATABASE
+                && before.contains_key(database)
+                && self.history.catalogs.contains_key(database)
+        };
+        let database = changes.iter().map(|change| change.database).find(is_usable);
+        let database = database.unwrap_or(BOOTSTRAP_DATABASE);
+        let old = self.printer(&before[&database])?;
+        let new = self.printer(&self.history.catalogs[&database].clone())?;
+        let mut plan = ddl::plan(&old, &new, changes)?;
+        if !self.history.is_exact() || changes.iter().any(|change| !change.is_known) {
+            plan.stops.insert(0, UNKNOWN_CATALOG.to_owned());
+        }
+        let is_empty =
+            plan.stops.is_empty() && plan.before_rows.is_empty() && plan.after_rows.is_empty();
+        changes.iter().for_each(|change| replay.dependencies().redefine(change, !is_empty));
+        plan.stops.iter().try_for_each(|reason| replay.stop(&old, reason))?;
+        for role in plan.roles.iter().filter_map(|role| new.catalog.role(*role)) {
+            // A role of the same name that the new primary has created is somebody else.
+            if !replay.dependencies().was_created(role.oid) {
+                let name = new.role(role.oid);
+                let differs =
+                    format!("to_regrole({})::oid IS DISTINCT FROM '{}'", literal(&name), role.oid);
+                let reason = format!("role {name} was dropped or renamed");
+                replay.statements(&old, &fail_if(&differs, &reason))?;
+            }
+        }
+        if !plan.before_rows.is_empty() {
+            replay.statements(&old, &plan.before_rows)?;
+        }
+        Ok((!plan.after_rows.is_empty()).then_some((old, plan.after_rows)))
     }
 
     /// Describes the rows of `table` that were bulk-loaded and committed ahead of the commit that
@@ -399,7 +418,7 @@ impl Commits {
     ) -> SqlResult<()> {
         let Some((catalog, relation)) = self.history.table(table) else { return Ok(()) };
         let printer = self.printer(&catalog)?;
-        rewrites::each_row(&self.services, &relation, self.fork, |row| {
+        self.old_rows.each_row_at_fork(table, |row| {
             out.line.large_transaction.get_or_insert(id);
             let change = rows::loaded((&printer, &relation), &row, &mut out.replay)?;
             out.push(change, row.value.len())
@@ -500,9 +519,7 @@ impl Commits {
         described.map_or(Ok(()), |change| out.push(change, key.len() + bytes))
     }
 
-    /// Emits `setval` calls for the sequences that `commit` changed. These calls never move a
-    /// sequence backwards, because the new primary may have issued later values since the failover.
-    /// The exception is a sequence that `commit` restarted.
+    /// Advances the sequences that `commit` changed. A lost restart therefore has no effect.
     fn describe_counters(
         &mut self,
         commit: &DecidedTransaction,
@@ -525,18 +542,8 @@ impl Commits {
             };
             let Some(sequence) = &relation.sequence else { continue };
             let printer = self.printer(&catalog)?;
-            let (name, (value, is_called)) =
-                (printer.relation(&relation), counter.shown(&definition_of(sequence)));
-            let mut text =
-                format!("SELECT pg_catalog.setval({}, {value}, {is_called})", literal(&name));
-            if !changes.iter().any(|change| ddl::restarts(change, oid)) {
-                let behind = if sequence.increment > 0 { '<' } else { '>' };
-                let _ = write!(
-                    text,
-                    " FROM {name} WHERE last_value {behind} {value} OR last_value = {value} AND NOT is_called"
-                );
-            }
-            out.replay.statements(&printer, &without_views(&(text + ";\n")))?;
+            let (value, is_called) = counter.shown(&definition_of(sequence));
+            out.replay.advance_sequence(&printer, &relation, value, is_called)?;
         }
         Ok(())
     }

@@ -16,6 +16,7 @@
 //! | `commit_description` | `jobs` | the commits that a failover lost, as JSON and as SQL |
 //! | `slot_keeper` | `jobs` | renews the leases of slots, and drops or invalidates slots |
 //! | `feed` | `execution` | logical decoding, the output plugins, and their SQL functions |
+//! | `replay` | `execution` | keeps a replay of lost commits from replacing newer writes |
 //! | `subscription_state` | `execution` | a subscription's state, as a transaction sees it |
 //! | `slots` | `services` | creates replication slots, and lets one session at a time use each |
 //! | `held_tables` | `services` | the tables whose old row versions a slot needs |
@@ -26,6 +27,7 @@ pub mod commit_description;
 pub(crate) mod feed;
 pub mod held_tables;
 pub(crate) mod publisher;
+pub(crate) mod replay;
 pub(crate) mod sender;
 pub(crate) mod slot_keeper;
 pub mod slots;

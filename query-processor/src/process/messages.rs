@@ -410,6 +410,9 @@ pub enum Request {
     Audit { line: audit::Line },
     /// Reads the terms of the primaries, from cluster version 6. Response: `Result<Lineage, WireError>`.
     Lineage,
+    /// Finds which of `keys` have a version after `since`. Response: `Result<Vec<bool>,
+    /// RemoteReadError>`.
+    WrittenAfter { keys: Vec<Bytes>, since: Timestamp, tau: Timestamp },
 }
 
 impl Request {
@@ -421,6 +424,7 @@ impl Request {
             Get { .. }
                 | MultiGet { .. }
                 | ChangedKeys { .. }
+                | Request::WrittenAfter { .. }
                 | Scan { .. }
                 | OpenScan { .. }
                 | Request::Columns { .. }
@@ -446,6 +450,7 @@ impl Request {
             Get { .. }
                 | MultiGet { .. }
                 | ChangedKeys { .. }
+                | Request::WrittenAfter { .. }
                 | Scan { .. }
                 | Split { .. }
                 | Request::Ranges { .. }

@@ -112,6 +112,17 @@ impl ReadStorage for RemoteStorage {
         self.rpc.known.changed_at()
     }
 
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        let request = Request::WrittenAfter { keys: keys.to_vec(), since, tau };
+        let answer: Result<Vec<bool>, RemoteReadError> = self.rpc.call(&request)?;
+        Ok(answer?)
+    }
+
     fn changed_keys(
         &self,
         keys: &[Bytes],

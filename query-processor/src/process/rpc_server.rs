@@ -103,6 +103,9 @@ fn answer(child: &Arc<Child>, socket: &RpcSocket, request: Request) -> io::Resul
         Request::ChangedKeys { keys, before, after } => {
             respond(services, &to_wire(storage.changed_keys(&keys, before, after)))
         }
+        Request::WrittenAfter { keys, since, tau } => {
+            respond(services, &to_wire(storage.written_after(&keys, since, tau)))
+        }
         Request::Scan(page) => respond(services, &to_wire(local_reads::page(&**storage, page))),
         Request::OpenScan { number, range, tau, direction, pushdown, then_reads, rows } => {
             let ((start, end), pushdown) = (range, Pushdown { then_reads, ..pushdown });

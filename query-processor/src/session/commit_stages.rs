@@ -25,6 +25,7 @@ use types::{SqlError, SqlResult};
 use crate::errors;
 use crate::execution::ddl::conflict_errors::describe_relation_conflict;
 use crate::execution::environment::describe_key;
+use crate::logical::replay::deletions;
 use crate::services::commit::check_size;
 use crate::services::commit::reservations::Admitted;
 use crate::services::node::PACED_BYTES_MIN;
@@ -172,6 +173,7 @@ async fn build_request(
     transaction: &Arc<Transaction>,
     value_turn: &mut ValueTurn,
 ) -> SqlResult<Option<Built>> {
+    deletions::record(&session.services, transaction)?;
     let staged = match transaction.is_large(&session.services) {
         true => Some(Box::new(Box::pin(stage_writes(session, transaction, value_turn)).await?)),
         false => None,

@@ -451,6 +451,19 @@ impl Transaction {
         self.inner.lock().deleted_in.contains(&table)
     }
 
+    /// The tables for which [`Transaction::has_deleted_in`] holds.
+    pub fn tables_with_deletions(&self) -> Vec<TableId> {
+        self.inner.lock().deleted_in.iter().copied().collect()
+    }
+
+    /// Whether the transaction has only added deltas to the row `key`. It is false once the write
+    /// has spilled.
+    pub fn has_only_added_to(&self, key: &[u8]) -> bool {
+        let inner = self.inner.lock();
+        !inner.writes.has_spilled()
+            && inner.writes.class_in_memory(key) == Some(Some(ConflictClass::Delta))
+    }
+
     /// Buffers a delta of the running statement; `value` is the row with the delta applied. Unlike
     /// other writes, a delta never queues for a contended key.
     pub fn add(&self, row_delta: RowDelta, value: Bytes) -> SqlResult<()> {
@@ -715,9 +728,19 @@ impl Transaction {
     }
 
     /// Whether the write set has a key from `start` up to `end`.
-    pub fn has_written_in(&self, (start, end): &(Bytes, Bytes)) -> bool {
+    pub fn has_written_in(&self, range: &(Bytes, Bytes)) -> bool {
+        self.writes_in(range).is_some()
+    }
+
+    /// The last write of each key from `start` up to `end`, in key order; `None` if there is none.
+    pub fn writes_in(&self, (start, end): &(Bytes, Bytes)) -> Option<commit::overlay::Changes> {
         let direction = protocol::storage::Direction::Ascending;
-        self.inner.lock().writes.changes((start, end), direction, Step::MAX).is_some()
+        self.inner.lock().writes.changes((start, end), direction, Step::MAX)
+    }
+
+    /// The committed rows, without the transaction's writes.
+    pub fn storage(&self) -> &dyn ReadStorage {
+        &*self.storage
     }
 
     /// Whether all statements of the transaction, including the running one, have only read.

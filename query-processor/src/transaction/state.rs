@@ -6,17 +6,29 @@
 //! through their transaction. So they see each other's changes, and a procedure gets a new state
 //! with each COMMIT.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use change_feed::lineage::Failover;
 use commit::outcome::Xid;
 use executor::EarlyWrites;
 use parking_lot::Mutex;
+use protocol::TransactionId;
 use types::{Oid, SqlResult};
 
 use crate::settings::changes::SettingChanges;
 use crate::transaction::writing_cursors::WritingCursors;
+
+/// The lost commit that a transaction replays.
+#[derive(Clone, Copy, Debug)]
+pub struct Replayed {
+    pub commit: TransactionId,
+    /// The failover that lost the commit.
+    pub failover: Failover,
+    /// Whether the operator has allowed the commit to replace newer writes.
+    pub overwrites: bool,
+}
 
 pub struct TransactionState {
     started_at: i64,
@@ -34,6 +46,7 @@ pub struct TransactionState {
     pub setting_changes: Mutex<SettingChanges>,
     pub early_writes: EarlyWrites,
     pub writing_cursors: WritingCursors,
+    pub replayed: OnceLock<Replayed>,
 }
 
 /// The state at a savepoint, or at the start of a block with exception handlers.
@@ -62,6 +75,7 @@ impl TransactionState {
             setting_changes: Mutex::default(),
             early_writes: EarlyWrites::default(),
             writing_cursors: WritingCursors::default(),
+            replayed: OnceLock::new(),
         })
     }
 

@@ -56,6 +56,13 @@ pub fn is_in_sys(name: &str) -> bool {
         "current_row"
             | "current_session_id"
             | "dsql_major_version"
+            | "replay_begin"
+            | "replay_finish"
+            | "replay_is_due"
+            | "replay_not_deleted"
+            | "replay_sequence"
+            | "replay_table"
+            | "resolve_lost_commit"
             | "transaction_id"
             | "transaction_status"
             | "wait_for_job"
@@ -71,6 +78,11 @@ pub fn is_citext_pattern(function: Oid) -> bool {
 /// `pg_extension_config_dump`, `pg_ls_waldir` or one of Aurora DSQL's.
 pub fn needs_version_5(function: Oid) -> bool {
     matches!(function, 3_086 | 3_354 | 9_030..=9_032)
+}
+
+/// Whether the function is one that replays lost commits, which nodes know from cluster version 7.
+pub fn replays_lost_commits(function: Oid) -> bool {
+    matches!(function, 9_040..=9_047)
 }
 
 /// Whether nodes know the extension only from cluster version 3.

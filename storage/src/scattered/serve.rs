@@ -90,6 +90,9 @@ impl Storage {
                 let _pin = self.pin_for_scan(tau.min(self.watermark()));
                 return self.answer(tau.min(self.watermark().max(since)), *request);
             }
+            ReplicaRequest::WrittenAfter { keys, since } => {
+                self.written_after(&keys, since, tau).map(ReplicaResponse::Written)
+            }
             ReplicaRequest::Changes { keys, before } => {
                 oldest = before;
                 self.changed_keys(&keys, before, tau).map(ReplicaResponse::Changes)

@@ -168,6 +168,19 @@ fn sharded_reads_equal_local_reads_despite_failures() {
 }
 
 #[test]
+fn sharded_replicas_tell_which_keys_were_written_after_a_timestamp() {
+    let random = &mut StdRng::seed_from_u64(0);
+    let (whole, scattered) = world(random, &SHARES, ClusterVersion::LATEST);
+    let keys: Vec<Bytes> = (0..1_500).map(|_| key(random)).collect();
+    let (since, tau) = (Timestamp(COMMITS - 2), Timestamp(COMMITS));
+    let written = scattered.written_after(&keys, since, tau).expect("one is left");
+    assert_eq!(written, whole.written_after(&keys, since, tau).expect("readable"));
+    let changed = whole.changed_keys(&keys, since, tau).expect("readable");
+    assert!(changed.iter().all(|one| written[one.position]));
+    assert!(!changed.is_empty() && written.contains(&false));
+}
+
+#[test]
 fn unavailable_storage_shard_fails_the_read() {
     let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2], ClusterVersion::V2);
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));

@@ -23,6 +23,31 @@ pub fn read_only_key() -> Bytes {
     [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"read-only"].concat().into()
 }
 
+/// The last failover that made this cluster the primary, if the cluster had version 7 by then. The
+/// row is neither replicated nor archived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// The epoch and the start of the term that the failover began.
+    pub epoch: u64,
+    pub start: Timestamp,
+}
+
+impl Failover {
+    pub fn key() -> Bytes {
+        [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"failover"].concat().into()
+    }
+
+    pub fn encode(self) -> Bytes {
+        [self.epoch.to_be_bytes(), self.start.0.to_be_bytes()].concat().into()
+    }
+
+    pub fn decode(row: &[u8]) -> Option<Failover> {
+        let ([epoch, start], []) = row.as_chunks() else { return None };
+        let start = Timestamp(u64::from_be_bytes(*start));
+        Some(Failover { epoch: u64::from_be_bytes(*epoch), start })
+    }
+}
+
 /// The offset of a term that begins at the timestamp `start`. It takes over at the timestamp `fork`
 /// of a term with the offset `previous`.
 pub fn next_offset(previous: u64, fork: Timestamp, start: Timestamp, is_forced: bool) -> u64 {

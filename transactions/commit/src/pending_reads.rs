@@ -230,6 +230,16 @@ impl ReadStorage for PendingReads {
         self.applied.read_ranges(reads, tau)
     }
 
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        let readable = self.readable(tau, || ranges_of_keys(keys))?;
+        self.applied.written_after(keys, since, tau.min(readable))
+    }
+
     fn changed_keys(
         &self,
         keys: &[Bytes],

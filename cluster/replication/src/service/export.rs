@@ -32,6 +32,9 @@ pub trait LostCommits {
     /// The first lines of the SQL script.
     fn script_header(&self) -> &str;
 
+    /// The last lines of the SQL script.
+    fn script_footer(&self) -> &str;
+
     /// Writes one commit that was lost in a failover, as JSON lines and as SQL statements. It is
     /// called in the second pass over the lost commits. Returns `false` for an internal commit,
     /// which is not counted as lost.
@@ -128,6 +131,7 @@ fn write_files(
         written.transactions += u64::from(lost.describe(commit, &mut json, &mut sql)?);
         Ok(())
     })?;
+    sql.write_all(lost.script_footer().as_bytes()).map_err(failed)?;
     for (mut output, extension) in [(sql, "sql"), (json, "jsonl")] {
         output.flush().and_then(|()| output.get_ref().sync_all()).map_err(failed)?;
         std::fs::rename(draft(extension), path.with_extension(extension)).map_err(failed)?;

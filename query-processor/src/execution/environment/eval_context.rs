@@ -18,7 +18,7 @@ use crate::execution::plan_cache::reads::note;
 use crate::execution::privileges::run_as_owner;
 use crate::execution::session_cell::CurrentRole;
 use crate::execution::transaction_modes::{change_transaction_mode, note_requested_isolation};
-use crate::logical::feed;
+use crate::logical::{feed, replay};
 use crate::settings;
 
 /// The number of composite types whose field names each thread caches.
@@ -148,6 +148,9 @@ impl EvalContext for StatementEnvironment {
         }
         if large_objects::calls::implements(name) {
             return large_objects::calls::call(self, name, arguments);
+        }
+        if replay::implements(name) {
+            return replay::call(self, name, arguments);
         }
         feed::calls::call(self, name, arguments)
             .unwrap_or_else(|| catalog::call_function(&self.catalog, self, name, arguments))

@@ -3,7 +3,7 @@
 //! descriptors before and after the commit.
 //!
 //! Each new descriptor is compared with the descriptor that the reconstructed statements would
-//! produce. If they differ, the script fails when it reaches that commit.
+//! produce. If they differ, the script sets that commit aside.
 
 mod columns;
 mod relations;
@@ -23,7 +23,7 @@ use types::{Datum, Oid, SqlResult};
 
 use super::history::Redefinition;
 use super::printer::{Printer, list, literal, nullable};
-use super::script::trigger_switches;
+use super::script::{END, fail_if, trigger_switches};
 use super::{Change, hex};
 
 /// The phases in which the DDL of one transaction is replayed, in order. Statements before
@@ -65,9 +65,8 @@ enum Step {
 pub struct Plan {
     /// The reasons why the commit cannot be replayed.
     pub stops: Vec<String>,
-    /// The tables whose rows the commit replaces. Before it emits the SQL of this plan, the caller
-    /// must emit a check that these tables still hold their old rows.
-    pub replaced: Vec<Oid>,
+    /// The roles that the statements grant privileges or ownership to.
+    pub roles: BTreeSet<Oid>,
     pub before_rows: String,
     pub after_rows: String,
 }
@@ -80,8 +79,7 @@ struct Planner<'a> {
     /// depend on each other, so one statement drops the whole group.
     dropped: BTreeMap<(Step, &'static str), Vec<String>>,
     truncated: Vec<&'a Relation>,
-    replaced: Vec<Oid>,
-    knows_old_rows: bool,
+    roles: BTreeSet<Oid>,
     /// Whether renamed objects first get temporary names, as they must when the commit swaps two
     /// names.
     reuses_names: bool,
@@ -118,14 +116,6 @@ pub fn new_table(change: &Redefinition) -> Option<TableId> {
     };
     let table = relation_of(&change.after).filter(has_rows)?.table_id;
     relation_of(&change.before).is_none_or(|before| before.table_id != table).then_some(table)
-}
-
-pub fn restarts(change: &Redefinition, sequence: Oid) -> bool {
-    let generation = |object| {
-        let relation = relation_of(object).filter(|relation| relation.oid == sequence)?;
-        Some(relation.sequence.as_ref()?.generation)
-    };
-    generation(&change.before).zip(generation(&change.after)).is_some_and(|(old, new)| old != new)
 }
 
 /// Whether the row format has changed. If so, the table was rewritten and not merely truncated.
@@ -226,17 +216,15 @@ pub fn plan<'a>(
     old: &'a Printer,
     new: &'a Printer,
     changes: &'a [Redefinition],
-    knows_old_rows: bool,
 ) -> SqlResult<Plan> {
-    let (steps, dropped, truncated, replaced) = Default::default();
+    let (steps, dropped, truncated, roles) = Default::default();
     let mut planner = Planner {
         old,
         new,
         steps,
         dropped,
         truncated,
-        replaced,
-        knows_old_rows,
+        roles,
         reuses_names: renames::reuses_names(changes),
         is_truncated: false,
         is_exact: true,
@@ -284,11 +272,18 @@ impl<'a> Planner<'a> {
             }
             false => statement,
         };
-        self.add_lines(step, &(statement + ";\n"));
+        self.add_lines(step, &(statement + END));
     }
 
     fn add_lines(&mut self, step: Step, lines: &str) {
         self.steps.entry(step).or_default().push_str(lines);
+    }
+
+    /// Keeps CREATE OR REPLACE from undoing a DROP on the new primary. `lookup` is a function such
+    /// as `to_regclass`.
+    fn check_exists(&mut self, step: Step, lookup: &str, name: &str) {
+        let is_missing = format!("{lookup}({}) IS NULL", literal(name));
+        self.add_lines(step, &fail_if(&is_missing, &format!("{name} does not exist")));
     }
 
     fn require(&mut self, condition: bool) {
@@ -310,11 +305,11 @@ impl<'a> Planner<'a> {
                 (off, on) = (off + &switches.0, on + &switches.1);
                 names.push(format!("ONLY {name}"));
             }
-            self.add_lines(Step::Empty, &format!("{off}TRUNCATE {};\n{on}", list(names)));
+            self.add_lines(Step::Empty, &format!("{off}TRUNCATE {}{END}{on}", list(names)));
         }
         let after_rows = self.steps.split_off(&Step::Constrain).into_values().collect();
         let before_rows = self.steps.into_values().collect();
-        Plan { stops, replaced: self.replaced, before_rows, after_rows }
+        Plan { stops, roles: self.roles, before_rows, after_rows }
     }
 
     fn object(
@@ -406,6 +401,7 @@ impl<'a> Planner<'a> {
                 (false, true) => format!("REVOKE GRANT OPTION FOR {what} FROM {role}"),
             };
             self.add(Step::Finish, statement);
+            self.roles.extend(is_granted.then_some(grantee));
         }
     }
 
@@ -430,6 +426,7 @@ impl<'a> Planner<'a> {
     fn owner(&mut self, step: Step, object: &str, before: Option<Oid>, after: Oid) {
         if before != Some(after) {
             self.add(step, format!("ALTER {object} OWNER TO {}", self.new.role(after)));
+            self.roles.insert(after);
         }
     }
 
@@ -520,14 +517,16 @@ impl<'a> Planner<'a> {
             self.require(false);
             return Ok(());
         }
+        if before.is_some() {
+            self.check_exists(Step::CreateRoutine, "to_regprocedure", &signature(self.new, after)?);
+        }
         let definition = self.new.call("pg_get_functiondef", &[Datum::Oid(after.oid)])?;
         // Wrap the definition in a string constant and EXECUTE it, so that psql does not interpret
         // anything in the function's body.
         let execute = format!("BEGIN EXECUTE {}; END", literal(&definition));
         self.add(Step::CreateRoutine, format!("DO {}", literal(&execute)));
         let object = format!("ROUTINE {}", signature(self.new, after)?);
-        // If the function was dropped after the failover, the superuser has just created it.
-        self.owner(Step::CreateRoutine, &object, None, after.owner);
+        self.owner(Step::CreateRoutine, &object, before.map(|one| one.owner), after.owner);
         if before.is_none() {
             self.revoke_defaults('f', &object, after.owner);
         }

@@ -7,14 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use encoding::deltas::add_to_columns;
-use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
-use protocol::storage::{ReadError, SnapshotPin};
+use executor::large_values::Wanted;
+use protocol::key::{FIRST_USER_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix, prefix_end};
+use protocol::storage::{Direction, ReadError, ScanRequest, SnapshotPin, StoredRow};
 use protocol::transaction::Delta;
 use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use super::large_values::LostValues;
 use super::spool::{Extent, Spool};
+use crate::errors;
 use crate::services::Services;
 
 /// The maximum number of rows in `OldRows::remembered`, which holds the latest row versions for
@@ -69,6 +71,30 @@ impl OldRows {
 
     pub fn storage_has_fork(&self) -> bool {
         self.pin.is_some()
+    }
+
+    /// Visits the rows that `table` had at the fork. Storage must still have them.
+    pub fn each_row_at_fork(
+        &self,
+        table: TableId,
+        mut visit: impl FnMut(StoredRow) -> SqlResult<()>,
+    ) -> SqlResult<()> {
+        let start = prefix(table, PRIMARY_INDEX).to_vec();
+        let request = ScanRequest {
+            end: prefix_end(&start).expect("not the last key").into(),
+            start: start.into(),
+            tau: self.fork,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        };
+        let mut cursor = self.services.scan_rows(request, Wanted::All)?;
+        let (mut batch, mut has_more) = (Vec::new(), true);
+        while has_more {
+            has_more = cursor.next_batch(&mut batch, 256).map_err(errors::from_read)?;
+            batch.drain(..).try_for_each(&mut visit)?;
+        }
+        Ok(())
     }
 
     /// The version of the row at `key` just before the commit at `tau`, as far as it is known.

@@ -55,15 +55,18 @@ pub fn describe(
         OldRow::Known(_) | OldRow::Absent | OldRow::UnderSameKey | OldRow::Unknown => None,
     };
     let key_fields = printer.key(relation, key, new.as_ref().or(old.as_ref()));
-    let ctid = (!has_key && matches!(old_row, OldRow::UnderSameKey)).then(|| {
+    let existed = !matches!(old_row, OldRow::Absent);
+    // The replay gives the rows that it writes new row ids, so it finds those by their values.
+    let is_from_fork = existed && !replay.dependencies().was_written(key);
+    let is_under_same_key = matches!(old_row, OldRow::UnderSameKey);
+    let ctid = (!has_key && (is_from_fork || is_under_same_key)).then(|| {
         let handle = types::tid::handle(key);
         format!("({},{})", handle >> 16, handle & 0xFFFF)
     });
     let table = printer.relation(relation);
     let target = (key_fields.as_ref().map(Target::Key))
-        .or(old.as_ref().map(Target::Values))
-        .or(ctid.as_deref().map(Target::Ctid));
-    let existed = !matches!(old_row, OldRow::Absent);
+        .or(ctid.as_deref().map(Target::Ctid))
+        .or(old.as_ref().map(Target::Values));
     if relation.kind != RelationKind::Table {
         replay.stop(printer, &format!("the rows of materialized view {table} were written"))?;
     } else if existed && target.is_none() {
@@ -78,7 +81,7 @@ pub fn describe(
     let name = RowName {
         key_columns: key_fields.as_ref().map(by_name),
         old: old.as_ref().filter(|_| !has_key).map(by_name),
-        ctid: ctid.clone(),
+        ctid: ctid.clone().filter(|_| old.is_none()),
         ..row_name(printer, relation, key)
     };
     Ok(Some(match change {
@@ -86,10 +89,18 @@ pub fn describe(
             if !has_key {
                 old_rows.written(key, row)?;
             }
+            replay.dependencies().write_row(key);
             if let Some(target) = target {
                 replay.delete(printer, relation, target)?;
+                // A DELETE that finds no row leaves no trace for the guard, unless an INSERT of
+                // the same key follows.
+                if ctid.is_some() || has_key && new.is_none() {
+                    replay.require_not_deleted(printer, relation, key)?;
+                }
             }
             let Some(new) = &new else { return Ok(Some(Change::Delete(name))) };
+            let is_update = matches!(old_row, OldRow::Known(_));
+            replay.dependencies().link_row(&printer.catalog, relation, new, is_update);
             replay.insert(printer, relation, new)?;
             Change::Upsert { name, row: by_name(new) }
         }
@@ -103,6 +114,10 @@ pub fn describe(
                 old_rows.incremented(key, row, deltas)?;
             }
             if let Some(target) = target.filter(|_| !by.is_empty()) {
+                replay.dependencies().increment_row(key);
+                if ctid.is_some() {
+                    replay.require_not_deleted(printer, relation, key)?;
+                }
                 replay.increment(printer, relation, target, &by)?;
             }
             Change::Increment { name, by }
@@ -117,6 +132,8 @@ pub fn loaded(
     replay: &mut Replay<'_>,
 ) -> SqlResult<Change> {
     let row = printer.row(relation, &stored.value)?;
+    replay.dependencies().write_row(&stored.key);
+    replay.dependencies().link_row(&printer.catalog, relation, &row, false);
     replay.insert(printer, relation, &row)?;
     let key_columns = printer.key(relation, &stored.key, Some(&row)).as_ref().map(by_name);
     let name = RowName { key_columns, ..row_name(printer, relation, &stored.key) };

@@ -4,27 +4,59 @@
 //! the new ones, so unique values may move between rows in any order. Foreign keys and triggers are
 //! disabled, because the lost commit already contains their effects.
 //!
+//! A transaction calls the functions of [`replay`](crate::logical::replay), which make it fail if
+//! it would replace newer writes. psql then names it, and continues with the next. Statements end
+//! with `\;`, so psql sends them together, and its variable `ERROR` covers them all.
+//!
 //! A superuser runs the script, so it must not run the code of other roles with its privileges. Its
 //! search path has no user schema, and `quorate.run_as_owner` covers the code in definitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::io::Write;
 use std::path::Path;
 
 use catalog::{Relation, quote_identifier, quote_literal};
-use types::{SqlError, SqlResult, sqlstate};
+use protocol::key::PREFIX_BYTES;
+use protocol::{Timestamp, TransactionId};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
+use super::dependencies::Dependencies;
+use super::hex;
 use super::printer::{Fields, Printer, list, literal, nullable};
 use super::spool::{Extent, Spool};
+use crate::logical::replay::column_list;
 
-pub const HEADER: &str = "-- Transactions lost in a failover. Review them, then run psql -X -f on the new primary as a superuser.\n\
-                          \\set ON_ERROR_STOP on\n";
+/// The variables have upper-case names, so that no unquoted column in `a[1:column]` matches one.
+pub const HEADER: &str = r"-- Transactions lost in a failover. Review them, then run psql -X -f on the new primary as a superuser.
+\set ON_ERROR_STOP on
+\set QUIET on
+\set SHOW_ALL_RESULTS off
+\set REPLAY_FAILED off
+SET client_encoding = 'UTF8';
+SET search_path = pg_catalog, pg_temp;
+DO 'BEGIN IF NOT EXISTS (SELECT FROM pg_proc WHERE proname = ''replay_begin'') THEN RAISE EXCEPTION ''cannot replay: upgrade the new primary to release 0.7.0 or later, and finalize it''; END IF; END';
+";
+pub const FOOTER: &str = r"
+\if :REPLAY_FAILED
+DO 'BEGIN RAISE EXCEPTION ''some lost transactions were set aside, and the others are applied'' USING HINT = ''Remove the causes or call sys.resolve_lost_commit, and run this script again.''; END';
+\endif
+";
+/// Ends a statement without sending it.
+pub const END: &str = "\\;\n";
+/// Sends the statements so far, and skips the rest of the transaction if one has failed.
+const SEND: &str = r";
+\if :ERROR
+\set REPLAY_DUE off
+\endif
+\endif
+\if :REPLAY_DUE
+";
 /// The settings for each replayed transaction. They include the settings under which the script's
 /// values were printed, because the replay must parse and compare those values in the same way.
-const SETTINGS: &str = "SET LOCAL session_replication_role = replica; SET LOCAL standard_conforming_strings = on; \
-    SET LOCAL DateStyle = 'ISO, MDY'; SET LOCAL IntervalStyle = postgres; SET LOCAL TimeZone = 'UTC'; \
-    SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = hex; SET LOCAL check_function_bodies = off; \
-    SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL quorate.run_as_owner = on;";
+const SETTINGS: &str = "SET LOCAL session_replication_role = replica\\; SET LOCAL standard_conforming_strings = on\\; \
+    SET LOCAL DateStyle = 'ISO, MDY'\\; SET LOCAL IntervalStyle = postgres\\; SET LOCAL TimeZone = 'UTC'\\; \
+    SET LOCAL extra_float_digits = 1\\; SET LOCAL bytea_output = hex\\; SET LOCAL check_function_bodies = off\\; \
+    SET LOCAL search_path = pg_catalog, pg_temp\\; SET LOCAL quorate.run_as_owner = on";
 /// The maximum number of rows, and of bytes, in one statement of the replay script.
 const STATEMENT_ROWS: usize = 500;
 const STATEMENT_BYTES: usize = 1 << 20;
@@ -43,20 +75,13 @@ pub fn io_error(error: std::io::Error) -> SqlError {
 }
 
 fn block(body: &str) -> String {
-    format!("DO {};\n", literal(body))
+    format!("DO {}{END}", literal(body))
 }
 
 /// A statement that fails with `message` if `condition` holds.
 pub fn fail_if(condition: &str, message: &str) -> String {
     let raise = format!("RAISE EXCEPTION '%', {}", literal(&format!("cannot replay: {message}")));
     block(&format!("BEGIN IF {condition} THEN {raise}; END IF; END"))
-}
-
-/// Makes `statements`, which read a table or a sequence, fail if a role has put a view in its place.
-/// The view's expressions would be evaluated as the superuser.
-pub fn without_views(statements: &str) -> String {
-    let set = "SET LOCAL restrict_nonsystem_relation_kind";
-    format!("{set} = 'view';\n{statements}{set} = '';\n")
 }
 
 /// Returns two pieces of SQL. The first disables those triggers of the table that would fire even
@@ -66,8 +91,8 @@ pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
     for trigger in relation.triggers.iter().filter(|one| matches!(one.enabled, 'A' | 'R')) {
         let name = quote_identifier(&trigger.name);
         let mode = if trigger.enabled == 'A' { "ALWAYS" } else { "REPLICA" };
-        off += &format!("ALTER TABLE ONLY {table} DISABLE TRIGGER {name};\n");
-        on += &format!("ALTER TABLE ONLY {table} ENABLE {mode} TRIGGER {name};\n");
+        off += &format!("ALTER TABLE ONLY {table} DISABLE TRIGGER {name}{END}");
+        on += &format!("ALTER TABLE ONLY {table} ENABLE {mode} TRIGGER {name}{END}");
     }
     (off, on)
 }
@@ -75,7 +100,7 @@ pub fn trigger_switches(table: &str, relation: &Relation) -> (String, String) {
 /// An expression that concatenates columns of the row `t` into one string, the row's *image*. Rows
 /// are compared by image because not every type has an equality operator, and equal values such as
 /// 1.0 and 1.00 may differ.
-pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) -> String {
+fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) -> String {
     let values = list(columns.map(|column| {
         format!("pg_catalog.format('%L', t.{}) COLLATE \"C\"", quote_identifier(&column.name))
     }));
@@ -84,7 +109,7 @@ pub fn image_expression<'c>(columns: impl Iterator<Item = &'c catalog::Column>) 
 
 /// Joins the values of `row` into one string. The SQL of [`image_expression`] computes the same
 /// string from a stored row, so the script can find the row by comparing the two.
-pub fn image_text(row: &Fields<'_>) -> String {
+fn image_text(row: &Fields<'_>) -> String {
     let values = row.iter().map(|(_, value)| value.as_deref().map_or("NULL".into(), quote_literal));
     Vec::from_iter(values).join(",")
 }
@@ -122,7 +147,7 @@ impl Batch {
     fn statement(self) -> String {
         let statement = match &self.template {
             Template::Joined { head, separator, tail } => {
-                format!("{head}{}{tail};\n", self.items.join(separator))
+                format!("{head}{}{tail}{END}", self.items.join(separator))
             }
             Template::DeleteByImage { table, image } => {
                 let mut counts = BTreeMap::<&String, usize>::new();
@@ -150,7 +175,7 @@ impl Batch {
 /// and returns the SQL statement for the finished batch.
 fn add(
     open: &mut Option<Batch>,
-    (table, relation): (&str, &Relation),
+    switches: impl FnOnce() -> (String, String),
     template: Template,
     item: String,
 ) -> Option<String> {
@@ -161,7 +186,7 @@ fn add(
     });
     let batch = open.get_or_insert_with(|| Batch {
         template,
-        switches: trigger_switches(table, relation),
+        switches: switches(),
         items: Vec::new(),
         bytes: 0,
     });
@@ -170,22 +195,60 @@ fn add(
     full.map(Batch::statement)
 }
 
+/// The argument of `\connect` for a database.
+fn connection_string(database: &str) -> String {
+    // Quote the database name for a libpq connection string, and then quote that string for psql.
+    let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
+    let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
+    let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
+    // Write each double quote as four double quotes, because psql unquotes the argument of
+    // `\connect` once more, as an identifier. Of the four, the outer two open and close a quoted
+    // identifier, and the inner two stand for one literal double quote.
+    format!("'{}'", quoted.replace('"', r#""""""#))
+}
+
 /// The state of the replay script that lasts from one transaction to the next.
 pub struct Script {
+    /// The fork's timestamp, by which the new primary recognizes the failover.
+    fork: i64,
     database: Option<String>,
     inserts: Spool,
+    dependencies: Dependencies,
 }
 
 impl Script {
-    pub fn new(folder: &Path) -> SqlResult<Script> {
-        Ok(Script { database: None, inserts: Spool::new(folder)? })
+    pub fn new(fork: Timestamp, folder: &Path) -> SqlResult<Script> {
+        Ok(Script {
+            fork: fork.0.cast_signed(),
+            database: None,
+            inserts: Spool::new(folder)?,
+            dependencies: Dependencies::default(),
+        })
     }
 
     /// Begins the part of the script that replays one transaction. Nothing is written unless
     /// statements are added to it.
-    pub fn transaction<'a>(&'a mut self, title: &'a str, output: &'a mut dyn Write) -> Replay<'a> {
-        let (deletes, inserts, spooled, stops) = Default::default();
-        Replay { script: self, output, title, is_open: false, deletes, inserts, spooled, stops }
+    pub fn transaction<'a>(
+        &'a mut self,
+        commit: TransactionId,
+        title: &'a str,
+        output: &'a mut dyn Write,
+    ) -> Replay<'a> {
+        self.dependencies.begin(commit);
+        Replay {
+            script: self,
+            output,
+            commit,
+            title,
+            is_open: false,
+            unsent_bytes: 0,
+            tables: HashSet::new(),
+            deleted_keys: None,
+            deletes: None,
+            inserts: None,
+            spooled: Vec::new(),
+            stops: Vec::new(),
+        }
     }
 }
 
@@ -193,8 +256,14 @@ impl Script {
 pub struct Replay<'a> {
     script: &'a mut Script,
     output: &'a mut dyn Write,
+    commit: TransactionId,
     title: &'a str,
     is_open: bool,
+    /// The size of the statements since the last [`SEND`].
+    unsent_bytes: usize,
+    /// The tables whose rows the transaction has changed so far.
+    tables: HashSet<Oid>,
+    deleted_keys: Option<Batch>,
     deletes: Option<Batch>,
     inserts: Option<Batch>,
     /// The locations of complete INSERT statements that wait in a temporary file. They are copied
@@ -204,31 +273,81 @@ pub struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    fn write(&mut self, text: &str) -> SqlResult<()> {
+    pub fn dependencies(&mut self) -> &mut Dependencies {
+        &mut self.script.dependencies
+    }
+
+    fn write_lines(&mut self, text: &str) -> SqlResult<()> {
         self.output.write_all(text.as_bytes()).map_err(io_error)
     }
 
+    /// Writes whole statements of the open transaction.
+    fn write(&mut self, text: impl AsRef<[u8]>) -> SqlResult<()> {
+        if self.unsent_bytes >= STATEMENT_BYTES {
+            self.unsent_bytes = 0;
+            self.write_lines(SEND)?;
+        }
+        self.unsent_bytes += text.as_ref().len();
+        self.output.write_all(text.as_ref()).map_err(io_error)
+    }
+
+    /// A failed `\connect` would end the script. So psql stays connected to the previous database
+    /// if this one is missing, and `sys.replay_begin` fails.
+    fn connect(&mut self, database: &str) -> SqlResult<()> {
+        if self.script.database.as_deref() == Some(database) {
+            return Ok(());
+        }
+        self.script.database = Some(database.to_owned());
+        let (name, target) = (literal(database), connection_string(database));
+        self.write_lines(&format!(
+            r#"
+SELECT EXISTS (SELECT FROM pg_database WHERE datname = {name} AND datallowconn) AS "REPLAY_DUE" \gset
+\if :REPLAY_DUE
+\connect -reuse-previous=on {target}
+SET client_encoding = 'UTF8';
+SET search_path = pg_catalog, pg_temp;
+\endif
+"#
+        ))
+    }
+
+    /// Begins the transaction in the printer's database, unless it is open.
     fn enter(&mut self, printer: &Printer) -> SqlResult<()> {
-        let database = &printer.database;
-        if self.script.database.as_ref() != Some(database) {
-            self.commit()?;
-            self.script.database = Some(database.clone());
-            // Quote the database name for a libpq connection string, and then quote that string for
-            // psql.
-            let quoted = database.replace('\\', "\\\\").replace('\'', "\\'");
-            let quoted = format!("dbname='{quoted}'").replace('\\', "\\\\").replace('\'', "''");
-            let quoted = quoted.replace('\n', "\\n").replace('\r', "\\r");
-            // Write each double quote as four double quotes, because psql unquotes the argument of
-            // `\connect` once more, as an identifier. Of the four, the outer two open and close a
-            // quoted identifier, and the inner two stand for one literal double quote.
-            let quoted = quoted.replace('"', r#""""""#);
-            self.write(&format!("\n\\connect -reuse-previous=on '{quoted}'\n"))?;
-            self.write("SET client_encoding = 'UTF8';\n")?;
+        if self.is_open {
+            return match self.script.database.as_ref() == Some(&printer.database) {
+                true => Ok(()),
+                false => self.stop(printer, "the transaction changed several databases"),
+            };
         }
-        if !std::mem::replace(&mut self.is_open, true) {
-            self.write(&format!("\n-- {}\nBEGIN;\n{SETTINGS}\n", self.title))?;
+        self.connect(&printer.database)?;
+        self.is_open = true;
+        let (title, database) = (self.title, literal(&printer.database));
+        let arguments = format!("{}, '{}'", self.script.fork, self.commit.0);
+        self.write_lines(&format!(
+            r#"
+-- {title}
+SELECT sys.replay_is_due({arguments}) AS "REPLAY_DUE" \gset
+\set ON_ERROR_STOP off
+\if :REPLAY_DUE
+BEGIN ISOLATION LEVEL REPEATABLE READ\;
+{SETTINGS}\;
+SELECT sys.replay_begin({arguments}, {database})\;
+"#
+        ))
+    }
+
+    /// Precedes a change of a row, and returns the table's name. Before the first one, the script
+    /// checks that the name still stands for the same table.
+    fn enter_table(&mut self, printer: &Printer, relation: &Relation) -> SqlResult<String> {
+        self.enter(printer)?;
+        let table = printer.relation(relation);
+        if self.tables.insert(relation.oid) {
+            self.script.dependencies.change_table(relation);
+            let storage = self.script.dependencies.storage_at_fork(relation).map_or(0, |id| id.0);
+            let (name, columns) = (literal(&table), literal(&column_list(relation)));
+            self.write(format!("SELECT sys.replay_table({name}, '{storage}', {columns}){END}"))?;
         }
-        Ok(())
+        Ok(table)
     }
 
     /// Adds the complete SQL statements in `text` to the script, after writing any buffered row
@@ -239,15 +358,32 @@ impl Replay<'_> {
         self.write(text)
     }
 
-    /// Adds a statement that fails with `reason`, so that the replay of this transaction stops
-    /// there. A reason that was already added is not added again.
+    /// Adds a statement that fails with `reason`, so that this transaction is set aside. A
+    /// reason that was already added is not added again.
     pub fn stop(&mut self, printer: &Printer, reason: &str) -> SqlResult<()> {
         if self.stops.iter().any(|known| known == reason) {
             return Ok(());
         }
         self.stops.push(reason.to_owned());
-        self.enter(printer)?;
-        self.write(&fail_if("true", &format!("{reason} ({})", self.title)))
+        if !self.is_open {
+            self.enter(printer)?;
+        }
+        self.write(fail_if("true", reason))
+    }
+
+    /// Makes the transaction fail if the new primary has deleted the row `key`.
+    pub fn require_not_deleted(
+        &mut self,
+        printer: &Printer,
+        relation: &Relation,
+        key: &[u8],
+    ) -> SqlResult<()> {
+        let table = literal(&self.enter_table(printer, relation)?);
+        let head = format!("SELECT sys.replay_not_deleted({table}, ARRAY[");
+        let template = Template::Joined { head, separator: ", ", tail: "]::bytea[])" };
+        let item = literal(&hex(&key[PREFIX_BYTES..]));
+        let full = add(&mut self.deleted_keys, Default::default, template, item);
+        full.map_or(Ok(()), |statement| self.write(statement))
     }
 
     pub fn delete(
@@ -256,8 +392,7 @@ impl Replay<'_> {
         relation: &Relation,
         row: Target<'_>,
     ) -> SqlResult<()> {
-        self.enter(printer)?;
-        let table = printer.relation(relation);
+        let table = self.enter_table(printer, relation)?;
         let joined = |condition: &str, separator, tail| Template::Joined {
             head: format!("DELETE FROM ONLY {table} WHERE {condition}"),
             separator,
@@ -274,18 +409,26 @@ impl Replay<'_> {
                 _ => {
                     let (off, on) = trigger_switches(&table, relation);
                     let condition = key_condition(key);
-                    return self
-                        .write(&format!("{off}DELETE FROM ONLY {table} WHERE {condition};\n{on}"));
+                    return self.write(format!(
+                        "{off}DELETE FROM ONLY {table} WHERE {condition}{END}{on}"
+                    ));
                 }
             },
-            Target::Ctid(ctid) => (joined("ctid::text IN (", ", ", ")"), literal(ctid)),
+            Target::Ctid(ctid) => (joined("ctid IN (", ", ", ")"), literal(ctid)),
             Target::Values(row) => {
                 let (image, item) = image(row);
                 (Template::DeleteByImage { table: table.clone(), image }, item)
             }
         };
-        let full = add(&mut self.deletes, (&table, relation), template, item);
-        full.map_or(Ok(()), |statement| self.write(&statement))
+        let full = add(&mut self.deletes, || trigger_switches(&table, relation), template, item);
+        let Some(statement) = full else { return Ok(()) };
+        self.flush_deleted_keys()?;
+        self.write(statement)
+    }
+
+    /// The keys precede their DELETE, which can then find a `ctid` without a scan.
+    fn flush_deleted_keys(&mut self) -> SqlResult<()> {
+        self.deleted_keys.take().map_or(Ok(()), |batch| self.write(batch.statement()))
     }
 
     pub fn insert(
@@ -294,8 +437,7 @@ impl Replay<'_> {
         relation: &Relation,
         row: &Fields<'_>,
     ) -> SqlResult<()> {
-        self.enter(printer)?;
-        let table = printer.relation(relation);
+        let table = self.enter_table(printer, relation)?;
         let given = || row.iter().filter(|(column, _)| !column.is_generated());
         let names = list(given().map(|(column, _)| quote_identifier(&column.name)));
         let (head, separator, item) = match names.is_empty() {
@@ -307,7 +449,9 @@ impl Replay<'_> {
             ),
         };
         let template = Template::Joined { head, separator, tail: "" };
-        if let Some(statement) = add(&mut self.inserts, (&table, relation), template, item) {
+        if let Some(statement) =
+            add(&mut self.inserts, || trigger_switches(&table, relation), template, item)
+        {
             self.spooled.push(self.script.inserts.put(statement.as_bytes())?);
         }
         Ok(())
@@ -320,11 +464,10 @@ impl Replay<'_> {
         row: Target<'_>,
         by: &BTreeMap<String, i64>,
     ) -> SqlResult<()> {
-        self.enter(printer)?;
-        let table = printer.relation(relation);
+        let table = self.enter_table(printer, relation)?;
         let condition = match row {
             Target::Key(key) => key_condition(key),
-            Target::Ctid(ctid) => format!("ctid::text = {}", literal(ctid)),
+            Target::Ctid(ctid) => format!("ctid = {}", literal(ctid)),
             Target::Values(row) => {
                 let (image, value) = image(row);
                 format!(
@@ -347,23 +490,57 @@ impl Replay<'_> {
     /// Writes the buffered deletes to the script, then the buffered inserts. Because of this
     /// reordering, the caller must not change the same row twice between two flushes.
     pub fn flush_rows(&mut self) -> SqlResult<()> {
+        self.flush_deleted_keys()?;
         if let Some(batch) = self.deletes.take() {
-            self.write(&batch.statement())?;
+            self.write(batch.statement())?;
         }
         if !self.spooled.is_empty() {
             for extent in std::mem::take(&mut self.spooled) {
-                self.output.write_all(&self.script.inserts.get(extent)?).map_err(io_error)?;
+                self.write(self.script.inserts.get(extent)?)?;
             }
             self.script.inserts.clear()?;
         }
-        self.inserts.take().map_or(Ok(()), |batch| self.write(&batch.statement()))
+        self.inserts.take().map_or(Ok(()), |batch| self.write(batch.statement()))
     }
 
     pub fn commit(&mut self) -> SqlResult<()> {
         self.flush_rows()?;
-        match std::mem::take(&mut self.is_open) {
-            true => self.write("COMMIT;\n"),
-            false => Ok(()),
+        if !std::mem::take(&mut self.is_open) {
+            return Ok(());
         }
+        let earlier = list(self.script.dependencies.earlier().map(|commit| commit.0.to_string()));
+        let title = self.title;
+        self.write_lines(&format!(
+            r"SELECT sys.replay_finish('{{{earlier}}}')\;
+COMMIT;
+\endif
+\if :ERROR
+\echo set aside: {title}: :LAST_ERROR_MESSAGE
+\set REPLAY_FAILED on
+ROLLBACK;
+\endif
+\set ON_ERROR_STOP on
+"
+        ))
+    }
+
+    /// Advances a sequence, if it exists. This follows [`Replay::commit`], because the values count
+    /// as used even if the transaction is set aside.
+    pub fn advance_sequence(
+        &mut self,
+        printer: &Printer,
+        sequence: &Relation,
+        value: i64,
+        is_called: bool,
+    ) -> SqlResult<()> {
+        debug_assert!(!self.is_open, "the transaction has ended");
+        self.connect(&printer.database)?;
+        let (name, database) = (literal(&printer.relation(sequence)), literal(&printer.database));
+        let arguments =
+            format!("{}, to_regclass({name}), '{value}', {is_called}", self.script.fork);
+        let body = format!(
+            "BEGIN IF current_database() = {database} THEN PERFORM sys.replay_sequence({arguments}); END IF; END"
+        );
+        self.write_lines(&format!("DO {};\n", literal(&body)))
     }
 }

@@ -84,6 +84,16 @@ impl ReadStorage for WithTemporaryRows {
     }
 
     /// A local row does not change while its session has a transaction open.
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        debug_assert!(!has_local(keys), "local rows have no commit timestamps");
+        self.stored.written_after(keys, since, tau)
+    }
+
     fn changed_keys(
         &self,
         keys: &[Bytes],

@@ -1,9 +1,9 @@
-//! Keeps the system relations, columns and functions of cluster version 5 out of stored definitions
-//! while some node may lack them.
+//! Keeps the system relations, columns and functions of cluster version 5 and later out of stored
+//! definitions while some node may lack them.
 
 use catalog::AttributeNumber;
 use catalog::bound::Reference;
-use functions::extensions::needs_version_5;
+use functions::extensions::{needs_version_5, replays_lost_commits};
 use planner::bind::stored::BoundDefinition;
 use protocol::Feature;
 use types::{Oid, SqlResult};
@@ -30,6 +30,8 @@ pub(crate) fn require_object(environment: &dyn DdlEnvironment, oid: Oid) -> SqlR
         require(environment, *feature, name)
     } else if needs_version_5(oid) {
         require(environment, Feature::DsqlFunctions, "this function")
+    } else if replays_lost_commits(oid) {
+        require(environment, Feature::GuardedReplay, "this function")
     } else {
         Ok(())
     }

@@ -11,6 +11,7 @@
 
 mod children;
 mod prefetch;
+pub mod unchecked;
 mod user_code;
 mod values;
 

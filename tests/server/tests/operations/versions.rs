@@ -181,6 +181,8 @@ async fn sql_extensions_and_dsql_functions_are_not_stored_until_version_5() {
         "CREATE INDEX ON t USING gin (a gin_trgm_ops)",
         "CREATE VIEW w AS SELECT a ~<~ a FROM t",
         "CREATE VIEW v AS SELECT sys.current_session_id()",
+        "CREATE VIEW r AS SELECT sys.replay_is_due(1, gen_random_uuid())",
+        "SELECT sys.resolve_lost_commit(gen_random_uuid(), 'skip')",
     ];
     for statement in statements {
         assert_eq!(failure(&client, statement).await, "55000", "{statement}");

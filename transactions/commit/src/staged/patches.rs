@@ -243,6 +243,15 @@ mod tests {
             unreachable!()
         }
 
+        fn written_after(
+            &self,
+            _: &[Bytes],
+            _: Timestamp,
+            _: Timestamp,
+        ) -> Result<Vec<bool>, ReadError> {
+            unreachable!()
+        }
+
         fn changed_keys(
             &self,
             _: &[Bytes],

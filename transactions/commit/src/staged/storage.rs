@@ -308,6 +308,21 @@ impl ReadStorage for StagedStorage {
         self.tables.staged_changed_at()
     }
 
+    fn written_after(
+        &self,
+        keys: &[Bytes],
+        since: Timestamp,
+        tau: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        let mut written = self.tables.written_after(keys, since, tau)?;
+        // A staged write reaches its table after `tau`.
+        let mut overlays = self.overlays_on(keys, tau)?;
+        for (key, is_written) in keys.iter().zip(&mut written) {
+            *is_written |= staged_write(&mut overlays, key)?.is_some();
+        }
+        Ok(written)
+    }
+
     fn changed_keys(
         &self,
         keys: &[Bytes],

@@ -9,9 +9,8 @@ use catalog::{
 };
 use types::{Oid, SqlResult};
 
-use super::super::printer::list;
-use super::super::rewrites;
-use super::super::script::trigger_switches;
+use super::super::printer::{list, literal};
+use super::super::script::{END, trigger_switches};
 use super::columns::{as_defined, is_identity, sequence_options};
 use super::{Planner, Step};
 
@@ -191,27 +190,20 @@ impl<'a> Planner<'a> {
             if after.kind == RelationKind::Table && !after.is_partitioned() {
                 match self.is_truncated {
                     true => self.truncated.push(before),
-                    false => self.rewrite(before, after),
+                    false => self.rewrite(before),
                 }
             }
         }
         self.differences(before, after)
     }
 
-    /// Adds a table rewrite to the replay script. The script deletes the table's old rows, so that
-    /// the commit's rows replace them. The script also runs a [check](rewrites), which fails if the
-    /// deletion would discard changes made on the new primary.
-    fn rewrite(&mut self, before: &Relation, after: &Relation) {
-        if self.knows_old_rows {
-            self.replaced.push(before.oid);
-        } else {
-            let (first, last) = rewrites::check_unchanged((self.old, before), (self.new, after));
-            self.add_lines(Step::Empty, &first);
-            self.add_lines(Step::Constrain, &last);
-        }
+    /// Adds a table rewrite to the replay script. Its expressions are unknown, so the script
+    /// replaces the table's rows with those of the commit. That must not restore a deleted row.
+    fn rewrite(&mut self, before: &Relation) {
         let old = self.old.relation(before);
+        self.add(Step::Empty, format!("SELECT sys.replay_not_deleted({})", literal(&old)));
         let (off, on) = trigger_switches(&old, before);
-        self.add_lines(Step::Empty, &format!("{off}DELETE FROM ONLY {old};\n{on}"));
+        self.add_lines(Step::Empty, &format!("{off}DELETE FROM ONLY {old}{END}{on}"));
     }
 
     fn differences(&mut self, before: &Relation, after: &Relation) -> SqlResult<()> {
@@ -235,9 +227,8 @@ impl<'a> Planner<'a> {
             created.indexes.clone_from(&after.indexes);
             created.triggers.clone_from(&after.triggers);
         } else if after.kind == RelationKind::View && before.view != after.view {
+            self.check_exists(Step::CreateView, "to_regclass", &name);
             self.view(after, "CREATE OR REPLACE");
-            // If the view was dropped after the failover, the superuser has just created it.
-            self.owner(Step::CreateView, &format!("VIEW {name}"), None, after.owner);
             created.view.clone_from(&after.view);
             created.columns.extend(after.columns.iter().skip(before.columns.len()).cloned());
         } else if let Some((old, new)) = before.sequence.as_ref().zip(after.sequence.as_ref()) {

@@ -2,8 +2,10 @@
 
 mod copies;
 mod failover;
+mod psql;
 mod removal;
 mod replay;
+mod replay_conflicts;
 mod rollback;
 mod sessions;
 mod streaming;

@@ -2,11 +2,12 @@
 //! replayed on the new primary, and the result is compared with the old primary's rows.
 
 use serde_json::{Value, json};
-use tests::connect::{config, connect, connect_as, rows};
+use tests::connect::{connect, rows};
 use tests::wait::poll_async;
 use tests::{Server, global};
 use tokio_postgres::Client;
 
+use super::psql::{self, connect_to};
 use super::{catch_up, run, small};
 
 const OTHER_DATABASE: &str = "other one";
@@ -141,34 +142,9 @@ async fn contents(client: &Client) -> Vec<String> {
     all
 }
 
-async fn connect_to(server: &Server, database: &str) -> Client {
-    connect_as(server, config(server).dbname(database)).await.expect("connected")
-}
-
-/// Runs the script as psql does, and returns the message of its first error.
-async fn replay(server: &Server, script: &str) -> Option<String> {
-    for part in script.split("\n\\connect -reuse-previous=on 'dbname=''").skip(1) {
-        let (database, statements) = part.split_once("'''\n").expect("a quoted name");
-        let client = connect_to(server, database).await;
-        for transaction in statements.split_inclusive("\nCOMMIT;\n") {
-            if let Err(error) = client.batch_execute(transaction).await {
-                return Some(format!("{error:?} in {transaction}"));
-            }
-        }
-    }
-    None
-}
-
-/// Edits the script of exported commits, so that each of its transactions turns on
-/// `replay.overwrite`. With that setting, replaying a table rewrite may overwrite existing values.
-/// This is needed if the old row versions were garbage collected before the export.
-fn overwriting(script: &str) -> String {
-    script.replace("\nBEGIN;\n", "\nBEGIN;\nSET LOCAL replay.overwrite = on;\n")
-}
-
 /// Waits until the table's current row versions are garbage collected, so that the export of lost
 /// commits after a failover cannot read them. Runs the statement `write` repeatedly while it waits.
-async fn collect_versions(server: &Server, table: &str, write: &str) {
+pub async fn collect_versions(server: &Server, table: &str, write: &str) {
     // Use a new connection for each historical read, because a session that keeps reading one
     // snapshot pins it against garbage collection.
     let end = rows(&connect(server).await, "select now()").await.remove(0);
@@ -202,17 +178,19 @@ async fn lose_and_replay(is_late: bool) -> Vec<Value> {
             other.batch_execute(sql).await.expect("committed");
         }
     }
-    let expected = (contents(&client).await, contents(&other).await);
+    drop((client, other));
     run(&old, "create domain positive as int check (value > 0)").await;
     run(&old, "insert into page values (99)").await;
     if is_late {
-        drop((client, other));
         collect_versions(&old, "page", "update page set hits = hits + 1 where id = 99").await;
     }
+    let (client, other) = (connect(&old).await, connect_to(&old, OTHER_DATABASE).await);
+    let expected = (contents(&client).await, contents(&other).await);
+    drop((client, other));
     let (script, json) = global::export(&mut old, &mut new);
-    let script = if is_late { overwriting(&script) } else { script };
-    let error = replay(&new, &script).await.expect("the domain stops the script");
-    assert!(error.contains("cannot replay: type positive was created"), "{error}");
+    let output = psql::run(&new, &script).await;
+    let is_domain = |line: &String| line.contains("cannot replay: type positive was created");
+    assert!(matches!(&output.lines[..], [line] if is_domain(line)), "{output:#?}");
     let (client, other) = (connect(&new).await, connect_to(&new, OTHER_DATABASE).await);
     assert_eq!((contents(&client).await, contents(&other).await), expected);
     let next = "select s.one(), nextval('s.loaded_id_seq') > 300, nextval('s.loaded_n_seq') > 300, nextval('emptied_id_seq') > 1";
@@ -244,78 +222,6 @@ async fn commits_lost_in_a_failover_can_be_replayed_after_garbage_collection() {
     assert!(changes.iter().any(|change| change["ctid"].is_string()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn replaying_a_lost_table_rewrite_refuses_to_delete_newer_rows() {
-    for retention in ["1h", "1s"] {
-        let mut old = Server::start(small().with(&["--version-retention", retention]));
-        run(
-            &old,
-            "create table t (id int primary key, v int); insert into t values (1, 1), (2, 2)",
-        )
-        .await;
-        run(&old, "create table other (v int)").await;
-        let mut new = global::standby(&old, small());
-        catch_up(&old, &new).await;
-        new.kill();
-        run(&old, "begin; savepoint s; truncate t; rollback to s; alter table t alter v type int using v * 10; commit").await;
-        if retention == "1s" {
-            collect_versions(&old, "other", "insert into other values (1)").await;
-        }
-        let (script, _) = global::export(&mut old, &mut new);
-
-        let (client, all) = (connect(&new).await, "select * from t order by id");
-        run(&new, "update t set id = 3 where id = 2").await;
-        let error = replay(&new, &script).await.expect("it stops");
-        assert!(error.contains("message: \"cannot replay: all rows of public.t"), "{error}");
-        assert_eq!(rows(&client, all).await, ["1|1", "3|2"]);
-        run(&new, "update t set id = 2 where id = 3").await;
-        assert_eq!(replay(&new, &overwriting(&script)).await, None);
-        assert_eq!(rows(&client, all).await, ["1|10", "2|20"]);
-    }
-}
-
-/// A failover loses an ALTER TABLE that rewrites a table. The old primary garbage-collects the old
-/// row versions before it exports the lost commits.
-#[tokio::test(flavor = "multi_thread")]
-async fn replayed_table_rewrite_does_not_overwrite_newer_values() {
-    let mut old = Server::start(small().with(&["--version-retention", "1s"]));
-    let schema = "create table keyed (id int primary key, v int); insert into keyed values (1, 1);
-                  create table heap (v int, w text); insert into heap values (1, 'a'), (2, null);
-                  create table other (v int)";
-    run(&old, schema).await;
-    let mut new = global::standby(&old, small());
-    catch_up(&old, &new).await;
-    new.kill();
-    let rewrites = "alter table keyed alter v type text; alter table keyed rename v to renamed;
-                    alter table heap alter v type text, drop w, add r float8 default random()";
-    run(&old, rewrites).await;
-    collect_versions(&old, "other", "insert into other values (1)").await;
-    let (script, _) = global::export(&mut old, &mut new);
-
-    let client = connect(&new).await;
-    for (table, write, undo) in [
-        ("keyed", "update keyed set v = 7", "update keyed set v = 1"),
-        (
-            "heap",
-            "delete from heap where v = 2; insert into heap values (7)",
-            "update heap set v = 2 where v = 7",
-        ),
-    ] {
-        run(&new, write).await;
-        let error = replay(&new, &script).await.expect("it stops");
-        let expected = format!("message: \"cannot replay: a rewrite of public.{table} has other");
-        assert!(error.contains(&expected), "{error}");
-        assert_eq!(rows(&client, &format!("select max(v) from {table}")).await, ["7"]);
-        run(&new, undo).await;
-    }
-    assert_eq!(replay(&new, &script).await, None);
-    assert_eq!(rows(&client, "select renamed || '!' from keyed").await, ["1!"]);
-    assert_eq!(
-        rows(&client, "select v || '!' from heap where r < 1 order by 1").await,
-        ["1!", "2!"]
-    );
-}
-
 /// The standby receives only part of a bulk load before the failover. The old primary then garbage-
 /// collects row versions before it exports the lost commits.
 #[tokio::test(flavor = "multi_thread")]
@@ -335,6 +241,6 @@ async fn lost_commit_replay_rejects_a_partly_replicated_bulk_load() {
     drop(loader);
     collect_versions(&old, "other", "insert into other values (1)").await;
     let (script, _) = global::export(&mut old, &mut new);
-    let error = replay(&new, &script).await.expect("it stops");
-    assert!(error.contains("rows of public.t may have been loaded before"), "{error}");
+    let output = psql::run(&new, &script).await;
+    assert!(output.lines[0].contains("rows of public.t may have been loaded before"), "{output:?}");
 }

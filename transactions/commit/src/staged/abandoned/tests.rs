@@ -247,6 +247,15 @@ impl ReadStorage for FakeNode {
         unreachable!()
     }
 
+    fn written_after(
+        &self,
+        _: &[Bytes],
+        _: Timestamp,
+        _: Timestamp,
+    ) -> Result<Vec<bool>, ReadError> {
+        unreachable!()
+    }
+
     fn changed_keys(
         &self,
         _: &[Bytes],
