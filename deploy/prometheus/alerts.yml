@@ -1,9 +1,34 @@
 # Alert rules for Quorate nodes. Each runbook_url is relative to the root of the repository, or to /usr/share/doc/quorate.
+#
+# A cluster is the nodes of one job. Where Kubernetes' pods share a job, it is those of one Helm release in one namespace.
+# A target is a node if it had quorate_build_info in the last 7 days, or an alert in the last day.
 groups:
   - name: quorate
     rules:
+      - alert: QuorateClusterDown
+        # The clusters that were seen, are already down, or have our name; except those with a node that answers, also under
+        # a new job name.
+        expr: |-
+          group by (job, namespace, kubernetes_namespace, app_kubernetes_io_instance) (
+            last_over_time(quorate_build_info[7d])
+            or up == 0 and on (job, namespace, kubernetes_namespace, app_kubernetes_io_instance)
+              last_over_time(ALERTS{alertname="QuorateClusterDown"}[1d])
+            or up{job="quorate"} == 0 or up{app_kubernetes_io_name="quorate"} == 0
+          )
+          unless on (job, namespace, kubernetes_namespace, app_kubernetes_io_instance) (
+            last_over_time(quorate_build_info[7d])
+            and on (instance, namespace, kubernetes_namespace, app_kubernetes_io_instance) quorate_build_info
+          )
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape any node of the cluster.
+          runbook_url: docs/operating/troubleshooting.md#no-node-answers
+
       - alert: QuorateNodeDown
-        expr: up == 0 and on (job, instance) max_over_time(quorate_build_info[1h])
+        expr: |-
+          up == 0 and on (job, instance, app_kubernetes_io_instance)
+            (last_over_time(quorate_build_info[7d]) or last_over_time(ALERTS{alertname="QuorateNodeDown"}[1d]))
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -3,6 +3,32 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  # Pods share a job. A pod of `healthy` gets the address of a deleted pod; `new` has never answered; `back` recovers.
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_build_info{job="pods", namespace="a", app_kubernetes_io_instance="deleted", instance="1"}', values: 1 stale}
+      - {series: 'quorate_build_info{job="pods", namespace="a", app_kubernetes_io_instance="healthy", instance="2"}', values: 1 stale}
+      - {series: 'quorate_build_info{job="pods", namespace="a", app_kubernetes_io_instance="healthy", instance="1"}', values: _ 1+0x30}
+      - {series: 'quorate_build_info{job="pods", namespace="b", app_kubernetes_io_instance="healthy", instance="3"}', values: 1 stale}
+      - {series: 'up{job="pods", namespace="a", app_kubernetes_io_instance="new", app_kubernetes_io_name="quorate"}', values: 0+0x30}
+      - {series: 'up{job="pods", namespace="a", app_kubernetes_io_instance="web", app_kubernetes_io_name="web"}', values: 0+0x30}
+      - {series: 'up{job="quorate", instance="back"}', values: 0+0x10 1+0x20}
+      - {series: 'quorate_build_info{job="quorate", instance="back"}', values: _x11 1+0x20}
+      - {series: 'up{job="quorate", instance="dead"}', values: 0+0x30}
+    alert_rule_test:
+      - {alertname: QuorateClusterDown, eval_time: 1m, exp_alerts: []}
+      - alertname: QuorateClusterDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: pods, namespace: a, app_kubernetes_io_instance: deleted, severity: critical}
+            exp_annotations: &cluster-down
+              summary: Prometheus cannot scrape any node of the cluster.
+              runbook_url: docs/operating/troubleshooting.md#no-node-answers
+          - exp_labels: {job: pods, namespace: b, app_kubernetes_io_instance: healthy, severity: critical}
+            exp_annotations: *cluster-down
+          - exp_labels: {job: pods, namespace: a, app_kubernetes_io_instance: new, severity: critical}
+            exp_annotations: *cluster-down
+
   - interval: 1m
     input_series:
       - {series: 'up{instance="good"}', values: 1+0x30}

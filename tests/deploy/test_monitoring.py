@@ -20,7 +20,7 @@ class Rules(Case):
     def test_promtool_accepts_the_rules_and_tests_each(self) -> None:
         tests = RULES_FILE.with_name("alerts_test.yml")
         run("promtool", "check", "rules", RULES_FILE)
-        run("promtool", "test", "rules", tests)
+        run("promtool", "test", "rules", tests, tests.with_name("alerts_days_test.yml"))
         self.assertEqual(set(re.findall(r"alertname: (\w+)", tests.read_text())), {rule["alert"] for rule in RULES})
 
     def test_each_alert_is_in_the_manual_and_links_to_it(self) -> None:
