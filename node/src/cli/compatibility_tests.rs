@@ -3,7 +3,7 @@
 //! `golden/command-line-1.txt` lists what `--help` showed in release 0.1.0: one command or argument
 //! per line, followed by its properties. `golden/command-line-3.txt` does so for 0.3.0, which has
 //! everything that 0.2.0 had, and includes the hidden commands and flags.
-//! `golden/command-line-4.txt` does so for 0.4.0, and `golden/command-line-5.txt` has what 0.5.0 adds.
+//! `golden/command-line-4.txt` does so for 0.4.0. Each later file has what its release adds.
 //! Lines may be added but never changed.
 
 use clap::{Arg, CommandFactory};
@@ -62,6 +62,11 @@ fn command_line_of_0_4_0_is_still_accepted() {
 #[test]
 fn command_line_that_0_5_0_adds_is_still_accepted() {
     assert_accepted(include_str!("../../golden/command-line-5.txt"));
+}
+
+#[test]
+fn command_line_that_0_6_0_adds_is_still_accepted() {
+    assert_accepted(include_str!("../../golden/command-line-6.txt"));
 }
 
 fn assert_accepted(released: &str) {
