@@ -4,8 +4,6 @@
 //! plaintext that is already waiting in the socket is rejected (CVE-2021-23214). SSLRequest and
 //! GSSENCRequest are each accepted only once (CVE-2026-6479).
 
-use std::net::SocketAddr;
-
 use futures::FutureExt;
 use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use session::ByteStream;
@@ -91,10 +89,10 @@ impl PendingConnection {
     }
 
     /// Reads the PROXY protocol header, if the connection begins with one.
-    pub async fn proxied_client(&mut self) -> Result<Option<SocketAddr>, ConnectionError> {
+    pub async fn proxy_header(&mut self) -> Result<proxy_header::Header, ConnectionError> {
         match &mut self.plain {
             Some(plain) => proxy_header::read(plain).await,
-            None => Ok(None),
+            None => Ok(proxy_header::Header::Absent),
         }
     }
 
@@ -183,7 +181,6 @@ impl PendingConnection {
         let stream = self.stream()?;
         let mut length = [0u8; 4];
         stream.read_exact(&mut length).await?;
-        proxy_header::warn_if_unexpected(length);
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
         if !(8..=MAXIMUM_STARTUP_BYTES).contains(&length) {
             return Err(ConnectionError::Silent("invalid length of startup packet"));

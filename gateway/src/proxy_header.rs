@@ -4,6 +4,8 @@
 //! byte cannot begin a PostgreSQL packet or a TLS handshake.
 //!
 //! The cost is that a trusted proxy which sends no header lets its clients send one.
+//!
+//! Any address may say that its client is unknown, because that only takes rights away.
 
 use std::net::SocketAddr;
 use std::sync::Once;
@@ -21,48 +23,56 @@ const FIXED_BINARY_BYTES: usize = 16;
 const MAXIMUM_BINARY_BYTES: usize = 4_096;
 const INVALID: ConnectionError = ConnectionError::Silent("invalid PROXY protocol header");
 
-/// Consumes exactly the header, if there is one. Returns the client's address, unless the proxy
-/// connects on its own behalf.
-pub async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ConnectionError> {
+/// What the first bytes of a connection say about its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Header {
+    Absent,
+    /// The proxy connects on its own behalf.
+    Local,
+    Client(SocketAddr),
+    /// The proxy relays a client that it does not name.
+    UnknownClient,
+}
+
+/// Consumes exactly the header, if there is one.
+pub async fn read(stream: &mut TcpStream) -> Result<Header, ConnectionError> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     match first {
         [b'P'] => read_text(stream).await,
         [b'\r'] => read_binary(stream).await,
-        _ => Ok(None),
+        _ => Ok(Header::Absent),
     }
 }
 
-/// Warns once if these first bytes of a startup packet are those of a header.
-pub fn warn_if_unexpected(first: [u8; 4]) {
+/// Logs the first refusal of a header that only a trusted proxy may send.
+pub fn warn_of_untrusted_proxy() {
     static WARNED: Once = Once::new();
-    if &first == b"PROX" || v2::PROTOCOL_PREFIX.starts_with(&first) {
-        WARNED.call_once(|| {
-            tracing::warn!(
-                "refused a PROXY protocol header from an address that is not in --trusted-proxies"
-            );
-        });
-    }
+    WARNED.call_once(|| {
+        tracing::warn!(
+            "refused a PROXY protocol header from an address that is not in --trusted-proxies"
+        );
+    });
 }
 
-async fn read_text(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ConnectionError> {
+async fn read_text(stream: &mut TcpStream) -> Result<Header, ConnectionError> {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") && line.len() < MAXIMUM_TEXT_BYTES {
         line.push(stream.read_u8().await?);
     }
     if line.starts_with(b"PROXY UNKNOWN") && line.ends_with(b"\r\n") {
-        return Ok(None);
+        return Ok(Header::UnknownClient);
     }
     // The parser assumes that a character is one byte.
     let header = line.is_ascii().then(|| v1::Header::try_from(line.as_slice()).ok());
     Ok(match header.flatten().ok_or(INVALID)?.addresses {
-        v1::Addresses::Tcp4(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Tcp6(ends) => Some((ends.source_address, ends.source_port).into()),
-        v1::Addresses::Unknown => None,
+        v1::Addresses::Tcp4(ends) => Header::Client((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Tcp6(ends) => Header::Client((ends.source_address, ends.source_port).into()),
+        v1::Addresses::Unknown => Header::UnknownClient,
     })
 }
 
-async fn read_binary(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ConnectionError> {
+async fn read_binary(stream: &mut TcpStream) -> Result<Header, ConnectionError> {
     let mut fixed = [0; FIXED_BINARY_BYTES];
     stream.read_exact(&mut fixed).await?;
     let [.., high, low] = fixed;
@@ -73,13 +83,13 @@ async fn read_binary(stream: &mut TcpStream) -> Result<Option<SocketAddr>, Conne
     let rest = read_body(stream, length).await?;
     // The rest of a LOCAL header must be ignored, whatever its address family is.
     if fixed[v2::PROTOCOL_PREFIX.len()] == v2::Version::Two | v2::Command::Local {
-        return Ok(None);
+        return Ok(Header::Local);
     }
     let bytes = [&fixed[..], &rest].concat();
     let header = v2::Header::try_from(bytes.as_slice()).map_err(|_| INVALID)?;
     Ok(match header.addresses {
-        v2::Addresses::IPv4(ends) => Some((ends.source_address, ends.source_port).into()),
-        v2::Addresses::IPv6(ends) => Some((ends.source_address, ends.source_port).into()),
-        v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
+        v2::Addresses::IPv4(ends) => Header::Client((ends.source_address, ends.source_port).into()),
+        v2::Addresses::IPv6(ends) => Header::Client((ends.source_address, ends.source_port).into()),
+        v2::Addresses::Unspecified | v2::Addresses::Unix(_) => Header::UnknownClient,
     })
 }

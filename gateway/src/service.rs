@@ -38,6 +38,7 @@ use crate::error::GatewayError;
 use crate::hba::HbaRules;
 use crate::login_record::LoginRecord;
 use crate::negotiation::{PendingConnection, TlsContext};
+use crate::proxy_header::{self, Header};
 use crate::socket_options;
 use crate::threads::ConnectionThreads;
 
@@ -262,6 +263,9 @@ enum Origin {
     Client,
     /// A trusted proxy, which may name its client.
     Proxy,
+    /// A proxy that relays a client from an unknown address. The proxy's own address does not prove
+    /// who the client is, so a `trust` rule asks for a password.
+    UnknownClient,
     /// [`Gateway::connect_in_process`].
     InProcess,
 }
@@ -273,14 +277,24 @@ async fn identify_client(
     peer: &mut PendingConnection,
     (info, login_slot): (ConnectionInfo, UnauthenticatedSlot),
 ) -> Option<(ConnectionInfo, UnauthenticatedSlot)> {
-    if info.origin != Origin::Proxy {
+    let header = peer.proxy_header().await;
+    let header = header.inspect_err(|error| tracing::debug!(proxy = %info.address, ?error)).ok()?;
+    let is_trusted = info.origin == Origin::Proxy;
+    let info = match header {
+        Header::Absent => info,
+        Header::UnknownClient => ConnectionInfo { origin: Origin::UnknownClient, ..info },
+        Header::Local | Header::Client(_) if !is_trusted => {
+            proxy_header::warn_of_untrusted_proxy();
+            return None;
+        }
+        Header::Local => info,
+        Header::Client(address) => ConnectionInfo { address, ..info },
+    };
+    if !is_trusted {
         return Some((info, login_slot));
     }
-    let named = peer.proxied_client().await;
-    let named = named.inspect_err(|error| tracing::debug!(proxy = %info.address, ?error)).ok()?;
-    let address = named.unwrap_or(info.address);
     drop(login_slot);
-    Some((ConnectionInfo { address, ..info }, shared.admission.admit_connection(address.ip())?))
+    Some((info, shared.admission.admit_connection(info.address.ip())?))
 }
 
 /// Runs one connection from accept to close.

@@ -272,6 +272,11 @@ async fn authenticate(
     };
     let (rules, user) = (&access.rules, attempt.user);
     let (method, rule) = authentication::check_rules(rules, attempt, encryption)?;
+    let needs_password = match origin {
+        Origin::Client | Origin::Proxy => method == AuthMethod::Scram,
+        Origin::UnknownClient => matches!(method, AuthMethod::Scram | AuthMethod::Trust),
+        Origin::InProcess => true,
+    };
     record.actor.identity = if let Some(token_rule) = &rule.token {
         let verifier = shared.config.tokens.as_deref();
         let map = rule.map.as_deref();
@@ -290,7 +295,7 @@ async fn authenticate(
         })?;
         record.max_session_age = token_rule.max_session_age;
         Some(format!("{}:{subject}", rule.method))
-    } else if method == AuthMethod::Scram || origin == Origin::InProcess {
+    } else if needs_password {
         let mock = authentication::mock_verifier(&shared.mock_secret, user);
         let verifier = authentication::effective_verifier(role, mock, now_micros());
         let server = encryption.scram.clone();

@@ -37,6 +37,9 @@ pub struct Topology {
     /// Whether the answering node has the role `reader`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_reader: bool,
+    /// Whether the answering node accepts the header `PROXY UNKNOWN` from any address.
+    #[serde(default)]
+    pub accepts_unknown_clients: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

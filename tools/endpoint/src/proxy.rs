@@ -37,6 +37,29 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
+/// The PROXY protocol header for a client that the endpoint does not name.
+const UNKNOWN_CLIENT: &[u8] = b"PROXY UNKNOWN\r\n";
+
+/// What the endpoint tells a node about a client.
+enum Introduction {
+    /// The client is on the endpoint's host, so the endpoint's address is also its own.
+    Local,
+    /// The client is elsewhere, and must not pass the `trust` rules for the endpoint's address.
+    Unknown,
+    /// The header with the client's address.
+    Named(Vec<u8>),
+}
+
+impl Introduction {
+    fn header_for(&self, backend: &Backend) -> &[u8] {
+        match self {
+            Introduction::Named(header) => header,
+            Introduction::Unknown if backend.accepts_unknown_clients => UNKNOWN_CLIENT,
+            Introduction::Unknown | Introduction::Local => &[],
+        }
+    }
+}
+
 /// The connection limit, shared by all listeners.
 #[derive(Clone)]
 pub(crate) struct Slots {
@@ -130,7 +153,11 @@ impl Proxy {
 
     async fn serve(&self, mut client: TcpStream, is_local: bool) -> io::Result<()> {
         configure(&client);
-        let header = if self.names_clients { proxy_header(&client)? } else { Vec::new() };
+        let introduction = match (self.names_clients, is_local) {
+            (true, _) => Introduction::Named(proxy_header(&client)?),
+            (false, true) => Introduction::Local,
+            (false, false) => Introduction::Unknown,
+        };
         let mut upstream: Option<Upstream> = None;
         for _ in 0..MAXIMUM_PACKETS {
             let packet = read_packet(&mut client).await?;
@@ -151,7 +178,7 @@ impl Proxy {
                 }
                 None => {
                     let opened = tokio::select! {
-                        opened = self.open(&header, &packet) => opened,
+                        opened = self.open(&introduction, &packet) => opened,
                         () = closed(&client) => return Ok(()),
                     };
                     let Some(node) = opened else {
@@ -174,9 +201,9 @@ impl Proxy {
         Ok(())
     }
 
-    /// Connects to a node and sends it `header` and the client's first packet. Returns `None` if no node
+    /// Connects to a node and sends it the client's first packet. Returns `None` if no node
     /// accepted the packet within `self.hold`.
-    async fn open(&self, header: &[u8], packet: &Packet) -> Option<Upstream> {
+    async fn open(&self, introduction: &Introduction, packet: &Packet) -> Option<Upstream> {
         let mut routes = self.routes.clone();
         let mut expired = std::pin::pin!(sleep(self.hold));
         loop {
@@ -185,6 +212,7 @@ impl Proxy {
             let first = self.round_robin.fetch_add(1, Ordering::Relaxed) % backends.len().max(1);
             for backend in backends[first..].iter().chain(&backends[..first]) {
                 let is_withdrawn = |now: &Routes| !now.backends(&self.service).contains(backend);
+                let header = introduction.header_for(backend);
                 let attempt = tokio::select! {
                     biased;
                     () = self.until(is_withdrawn) => continue,
@@ -325,6 +353,37 @@ fn configure(socket: &TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::routes::NodeKey;
+
+    const SSL_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x2f";
+
+    #[tokio::test]
+    async fn node_is_told_that_a_remote_client_is_not_on_the_endpoints_host() {
+        for (is_local, accepts_unknown_clients, header) in
+            [(false, true, UNKNOWN_CLIENT), (true, true, &[]), (false, false, &[])]
+        {
+            let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let backend = Backend {
+                node: NodeKey { cluster: "a".to_owned(), id: 1 },
+                address: node.local_addr().unwrap().to_string(),
+                accepts_unknown_clients,
+            };
+            let backends = [(Service::Writer, vec![backend])].into();
+            let (_sender, routes) =
+                watch::channel(Arc::new(Routes { backends, ..Routes::default() }));
+            let proxy = Proxy::new(Service::Writer, routes, PACKET_TIMEOUT, false);
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            client.write_all(SSL_REQUEST).await.unwrap();
+            let accepted = listener.accept().await.unwrap().0;
+            tokio::spawn(async move { proxy.serve(accepted, is_local).await });
+            let expected = [header, SSL_REQUEST].concat();
+            let mut received = vec![0; expected.len()];
+            let mut relayed = node.accept().await.unwrap().0;
+            relayed.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, expected);
+        }
+    }
 
     #[tokio::test]
     async fn remote_client_without_tls_is_rejected() {

@@ -54,6 +54,7 @@ struct Report {
     lag_seconds: Option<f64>,
     node: Node,
     is_reader: bool,
+    accepts_unknown_clients: bool,
     /// The HTTP addresses of all nodes that the reporting node knows.
     listed: Vec<String>,
 }
@@ -221,6 +222,7 @@ impl Router {
             lag_seconds: cluster.lag_seconds,
             node,
             is_reader: topology.is_reader,
+            accepts_unknown_clients: topology.accepts_unknown_clients,
             listed: listed.filter(|one| !one.is_empty() && wildcard_port(one).is_none()).collect(),
         })
     }
@@ -303,7 +305,8 @@ impl Report {
     fn backend(&self, service: &Service) -> Option<Backend> {
         let read_only = self.node.reader_addr.as_ref().filter(|_| *service != Service::Writer);
         let address = read_only.or(self.node.sql_addr.as_ref())?.clone();
-        Some(Backend { node: self.key.clone(), address })
+        let accepts_unknown_clients = self.accepts_unknown_clients;
+        Some(Backend { node: self.key.clone(), address, accepts_unknown_clients })
     }
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct NodeKey {
 pub struct Backend {
     pub(crate) node: NodeKey,
     pub address: String,
+    /// See [`topology::Topology::accepts_unknown_clients`].
+    pub(crate) accepts_unknown_clients: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

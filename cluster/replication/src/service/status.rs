@@ -125,6 +125,7 @@ impl Replication {
             clusters,
             restored_from: self.config.restored_from.map(|cluster| cluster.to_string()),
             is_reader: self.config.identity.role == membership::Role::Reader,
+            accepts_unknown_clients: true,
         }
     }
 

@@ -10,6 +10,8 @@ use rustix::process::Signal;
 use tests::connect::{Tls, config, connect, connect_through, rows, sqlstate};
 use tests::server::program;
 use tests::{Options, Server};
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 
 const RULES: &str = "\
 # who            may go where
@@ -175,4 +177,33 @@ fn startup_fails_on_an_unsupported_hba_method() {
     assert_eq!(output.status.code(), Some(2), "{reported}");
     let expected = "pg_hba.conf, line 2: authentication method \"ldap\" is not supported";
     assert!(reported.contains(expected), "{reported}");
+}
+
+/// `quorate endpoint` sends this header for a client on another host.
+#[tokio::test]
+async fn trust_rule_asks_the_unknown_client_of_a_proxy_for_a_password() {
+    let server = Server::start(Options::secure());
+    let admin = connect(&server).await;
+    rows(&admin, "create role bob login password 'b'").await;
+    write_rules(&server, RULES);
+    rows(&admin, "select pg_reload_conf()").await;
+    for (header, password, expected) in [
+        ("", "wrong", "00000"),
+        ("PROXY UNKNOWN\r\n", "wrong", "28P01"),
+        ("PROXY UNKNOWN\r\n", "b", "00000"),
+    ] {
+        let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let mut login = tokio_postgres::Config::new();
+        login.host("127.0.0.1").port(proxy.local_addr().expect("bound").port());
+        login.user("bob").password(password).dbname("template1");
+        let mut node = TcpStream::connect(server.sql_address()).await.expect("connected");
+        tokio::spawn(async move {
+            node.write_all(header.as_bytes()).await?;
+            copy_bidirectional(&mut proxy.accept().await?.0, &mut node).await
+        });
+        let outcome = connect_through(Tls::trusting(&server), &login).await;
+        let code = outcome.map_or_else(|error| sqlstate(&error), |_| "00000".to_owned());
+        assert_eq!(code, expected, "{header:?} {password}");
+    }
+    assert_eq!(tests::global::topology(&server)["accepts_unknown_clients"], true);
 }
