@@ -12,7 +12,7 @@
 //! | command | effect |
 //! | --- | --- |
 //! | `quorate cluster detach` | gives it a cluster id of its own; the next start drops the standbys and the archive |
-//! | `quorate node confirm-move` | clears the recorded location, so that it counts as the original |
+//! | `quorate node confirm-move` | clears the recorded location, so that it counts as the original; the former directory no longer starts |
 //!
 //! Writing this file is the commit point of a detach. Every later step is repeated by each start
 //! until it is complete.
@@ -22,13 +22,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use exit::{Exit, from_io};
+use exit::{Code, Exit, from_io};
 use membership::Identity;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::DataDirectory;
 use crate::small_files::SmallFile;
+use crate::{DataDirectory, DirectoryLock};
 
 pub(crate) const FILE: SmallFile<'_> = SmallFile::json::<LastStart>("last-start.json");
 
@@ -63,6 +63,12 @@ pub(crate) struct LastStart {
     copy_id: Option<Uuid>,
     /// The new cluster id, while `quorate cluster detach` has begun but is not complete.
     detached_id: Option<Uuid>,
+    /// For a copy: where the original last ran.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original: Option<Location>,
+    /// The directory that has replaced this one by `quorate node confirm-move`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    moved_to: Option<Location>,
 }
 
 impl Location {
@@ -168,6 +174,15 @@ fn take_id(identity: &mut Identity, cluster_id: Uuid) {
 pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exit> {
     let path = directory.path.clone();
     let last = if directory.is_new { LastStart::default() } else { LastStart::read(&path)? };
+    if let Some(moved_to) = &last.moved_to {
+        let message = format!(
+            "{} was moved to {}; start that directory. To use this one instead, run quorate node \
+             confirm-move or quorate cluster detach on it",
+            path.display(),
+            moved_to.path
+        );
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
     if let Some(id) = last.detached_id {
         directory.identity = crate::update(&path, |identity| take_id(identity, id))?;
         directory.provenance = Provenance::Detaching;
@@ -179,6 +194,7 @@ pub fn examine(directory: &mut DataDirectory, node_addr: &str) -> Result<(), Exi
         .is_some_and(|last| place.is_copy_of(last) || place.original_still_exists(last))
     {
         next.copy_id = Some(id_of_copy(last.copy_id.unwrap_or(directory.identity.cluster_id)));
+        next.original = last.original.clone().or_else(|| last.place.clone());
     }
     // Record no location while `quorate cluster detach` is unfinished, so that the next start
     // cannot classify this directory as a copy. That classification would be wrong, because no
@@ -209,7 +225,10 @@ pub fn record(directory: &mut DataDirectory) {
 /// with the one recorded at the node's last start. The caller must hold the directory's lock.
 pub fn is_original(directory: &Path) -> Result<bool, Exit> {
     let last = LastStart::read(directory)?;
-    let Some(place) = last.place.filter(|_| last.copy_id.is_none()) else { return Ok(false) };
+    if last.copy_id.is_some() || last.moved_to.is_some() {
+        return Ok(false);
+    }
+    let Some(place) = last.place else { return Ok(false) };
     Ok(!Location::of(directory, "")?.is_copy_of(&place))
 }
 
@@ -230,9 +249,43 @@ pub fn complete_detach(directory: &Path, node_addr: &str) -> Result<(), Exit> {
 
 /// Clears the recorded location, so that the next start treats the directory as the original
 /// wherever it is. The caller must hold the directory's lock.
-pub fn confirm_move(directory: &Path) -> Result<(), Exit> {
-    let detached_id = LastStart::read(directory)?.detached_id;
-    LastStart { detached_id, ..LastStart::default() }.write(directory)
+///
+/// Returns the path of the node's former directory if that is on this host and was retired. Fails if
+/// a node runs there.
+pub fn confirm_move(directory: &Path, identity: &Identity) -> Result<Option<String>, Exit> {
+    let last = LastStart::read(directory)?;
+    let own = Location::of(directory, "")?;
+    let former = last.moved_to.or(last.original).or(last.place);
+    let mut retired = None;
+    if let Some(former) = former
+        && own.original_still_exists(&former)
+        && retire(Path::new(&former.path), identity, own)?
+    {
+        retired = Some(former.path);
+    }
+    LastStart { detached_id: last.detached_id, ..LastStart::default() }.write(directory)?;
+    Ok(retired)
+}
+
+/// Keeps the node's former directory from starting. Returns false if it holds another node by now,
+/// or cannot be written.
+fn retire(former: &Path, identity: &Identity, moved_to: Location) -> Result<bool, Exit> {
+    let is_same_node = crate::identity(former).is_some_and(|there| {
+        there.cluster_id == identity.cluster_id && there.node_id == identity.node_id
+    });
+    if !is_same_node {
+        return Ok(false);
+    }
+    if crate::running(former).is_some() || crate::describe_starting(former).is_some() {
+        let message = format!("the node still runs in {}; stop it first", former.display());
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
+    let mark = || {
+        let _lock = DirectoryLock::take(former)?;
+        LastStart { moved_to: Some(moved_to), ..LastStart::read(former)? }.write(former)
+    };
+    // A failing disk is a common reason for a move, so it must not prevent one.
+    Ok(mark().is_ok())
 }
 
 #[cfg(test)]
@@ -301,7 +354,8 @@ mod tests {
             }
         }
         assert_ne!(id_of_copy(original), original);
-        confirm_move(&moved).expect("written");
+        let identity = crate::identity(&moved).expect("an identity");
+        assert!(confirm_move(&moved, &identity).expect("written").is_some());
         assert_eq!(start(&moved, "127.0.0.1:7434"), (Provenance::Original, original));
 
         // Simulate a crash of `quorate cluster detach` just after it has recorded the new cluster

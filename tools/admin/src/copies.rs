@@ -151,9 +151,12 @@ impl DetachOptions {
 impl ConfirmMoveOptions {
     pub fn run(&self) -> Result<(), Exit> {
         let (_lock, identity) = lock(&self.data_dir)?;
-        copies::confirm_move(&self.data_dir)?;
+        let former = match copies::confirm_move(&self.data_dir, &identity)? {
+            Some(path) => format!("{path} will no longer start"),
+            None => "delete the directory that it was copied from, if that still exists".to_owned(),
+        };
         print_line(&format!(
-            "{} is node {} of cluster {}; never start the directory that it was copied from",
+            "{} is node {} of cluster {}; {former}",
             self.data_dir.display(),
             identity.node_id,
             identity.cluster_id

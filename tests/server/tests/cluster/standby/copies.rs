@@ -111,9 +111,28 @@ fn confirm_move_command_turns_a_copied_node_back_into_the_original() {
     moved.restart();
     assert_ne!(exit_code(&moved, &["cluster", "set", "--rpo-limit", "60s"]), Some(0));
     moved.kill();
+    original.restart();
+    assert_eq!(exit_code(&moved, &["node", "confirm-move"]), Some(6), "the original runs");
+    original.stop();
     assert_eq!(exit_code(&moved, &["node", "confirm-move"]), Some(0));
     moved.restart();
     assert_eq!(global::status(&moved)["is_copy"], false);
+    assert_is_moved(&mut original);
+
+    // The move can be taken back, and a detached directory is left alone.
+    moved.stop();
+    assert_eq!(exit_code(&original, &["node", "confirm-move"]), Some(0));
+    assert_is_moved(&mut moved);
+    assert_eq!(exit_code(&moved, &["cluster", "detach"]), Some(0));
+    moved.restart();
+    original.restart();
+    assert_unrelated(&moved, &original);
+}
+
+fn assert_is_moved(former: &mut Server) {
+    former.spawn();
+    assert_eq!(former.wait_exit().code(), Some(6));
+    assert!(former.log().contains("was moved to"), "{}", former.log());
 }
 
 #[test]
