@@ -129,6 +129,12 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
         }
     }
     let tables = inventory::imported(import, state).await?;
+    if state.writer == Side::Source {
+        let fenced = fence::tables(target).await?;
+        if !tables.keys().all(|table| fenced.contains(table)) {
+            fence::close(target, state, &tables).await?;
+        }
+    }
     let stream = Stream::out_of(import, state.writer).await?;
     stream.publish(&tables).await?;
     if is_copying {
@@ -144,13 +150,7 @@ async fn follow(import: &Import<'_>, state: &mut State) -> Result<(), Error> {
         stream.disable().await?;
         let completed = schema::complete(import, state).await;
         completed.and(stream.enable().await)?;
-        fence::close(target, state, &tables).await?;
         state.enter(import, Stage::Streaming).await?;
-    } else if state.writer == Side::Source {
-        let fenced = fence::tables(target).await?;
-        if !tables.keys().all(|table| fenced.contains(table)) {
-            fence::close(target, state, &tables).await?;
-        }
     }
     let lag = stream.catch_up().await?.as_secs_f64();
     let (writer, follower) = (state.writer, state.writer.other());

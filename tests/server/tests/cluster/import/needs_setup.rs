@@ -163,6 +163,7 @@ async fn import_moves_a_written_database_and_back_while_nodes_are_killed() {
     let mut first = import.spawn(&["--replica-identity-full"]);
     wait_for_row(&postgres, "SELECT 1 FROM pg_publication").await;
     first.kill().and_then(|()| first.wait()).expect("our child");
+    assert_eq!(failure(&connect(&nodes[1]).await, "DELETE FROM payments").await, READ_ONLY);
     let second = import.spawn(&[]);
     wait_for_row(&postgres, "SELECT 1 FROM pg_replication_slots WHERE active").await;
     nodes[0].kill();
