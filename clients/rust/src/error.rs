@@ -4,7 +4,7 @@
 use std::error::Error as StdError;
 
 /// The reason why an operation failed. A failed transaction has not committed, unless the error is
-/// [`Error::OutcomeUnknown`].
+/// [`Error::OutcomeUnknown`] or [`Error::TransactionEnded`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -36,6 +36,10 @@ pub enum Error {
         /// Why the last status query gave no answer.
         reason: String,
     },
+    /// The transaction's body ran COMMIT or ROLLBACK. It may have committed a part of its work, so it
+    /// is not run again.
+    #[error("the transaction's body ran COMMIT or ROLLBACK, so it is not run again")]
+    TransactionEnded,
     /// The transaction's body returned its own error, and the transaction was rolled back.
     #[error(transparent)]
     Application(Box<dyn StdError + Send + Sync>),

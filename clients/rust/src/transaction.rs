@@ -23,7 +23,7 @@ use std::time::Duration;
 use deadpool_postgres::ClientWrapper;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::IsolationLevel;
-use tokio_postgres::error::Severity;
+use tokio_postgres::error::{Severity, SqlState};
 
 use crate::error::Error;
 use crate::pool::{Connection, Pool};
@@ -32,9 +32,12 @@ use crate::routing::Access;
 
 /// The statement that runs just before COMMIT, to fetch the transaction id and set a short idle
 /// timeout. It also fails if the application's closure has ignored an error that aborted the
-/// transaction; COMMIT alone would then roll back without reporting a failure.
-const BEFORE_COMMIT: &str = "SELECT pg_current_xact_id(), \
-    set_config('idle_in_transaction_session_timeout', '5s', true)";
+/// transaction; COMMIT alone would then roll back without reporting a failure. The savepoint fails if
+/// the closure has ended the transaction.
+const BEFORE_COMMIT: &str = "SAVEPOINT before_commit; RELEASE before_commit; \
+    SELECT pg_current_xact_id(), set_config('idle_in_transaction_session_timeout', '5s', true)";
+/// Unlike a plain ROLLBACK, this fails with 25P01 if no transaction is open.
+const CHECKED_ROLLBACK: &str = "ROLLBACK AND CHAIN; ROLLBACK";
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 /// The pauses after refusals by an overloaded node are much longer, so that retries add little load.
@@ -50,7 +53,7 @@ const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 /// The open transaction that `Pool::transaction` passes to the application's closure. It
 /// dereferences to [`tokio_postgres::Client`].
 ///
-/// The closure must not run COMMIT or ROLLBACK. Savepoints are allowed.
+/// Savepoints are allowed. COMMIT or ROLLBACK in the closure gives [`Error::TransactionEnded`].
 #[derive(Clone, Debug)]
 pub struct Transaction(Arc<Lease>);
 
@@ -267,8 +270,12 @@ impl Pool {
         F: Future<Output = Result<T, Error>>,
     {
         let transaction = Transaction::new(connection);
+        if let Err(error) = transaction.batch_execute(&begin(access, self.config().isolation)).await
+        {
+            drop(transaction.end("ROLLBACK").await);
+            return Err(error.into());
+        }
         let prepare = async {
-            transaction.batch_execute(&begin(access, self.config().isolation)).await?;
             let result = body(transaction.clone()).await?;
             let check = if access == Access::Write { BEFORE_COMMIT } else { "SELECT" };
             let messages = transaction.simple_query(check).await?;
@@ -284,7 +291,11 @@ impl Pool {
             Ok(prepared) => prepared,
             Err(error) => {
                 // If this fails, the connection is closed, which also rolls back.
-                drop(transaction.end("ROLLBACK").await);
+                let refusal = transaction.end(CHECKED_ROLLBACK).await.err();
+                let code = refusal.as_ref().and_then(tokio_postgres::Error::code);
+                if access == Access::Write && code == Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) {
+                    return Err(Failure::Final(Error::TransactionEnded));
+                }
                 return Err(error.into());
             }
         };

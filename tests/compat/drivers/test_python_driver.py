@@ -1,6 +1,7 @@
 """The Python driver against real nodes."""
 
 import itertools
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -134,6 +135,31 @@ def test_a_failed_body_commits_nothing(
     with pytest.raises(expected):
         pool.transaction(lambda connection: (connection.execute(INSERT), ending(connection))[1])
     assert count(pool) == 0
+
+
+def test_a_body_that_has_committed_does_not_run_again(pool: quorate.Pool) -> None:
+    def body(connection: Connection) -> None:
+        connection.execute(INSERT)
+        connection.execute("COMMIT")
+        connection.execute("DO $$ BEGIN RAISE serialization_failure; END $$")
+
+    with pytest.raises(psycopg.ProgrammingError):
+        pool.transaction(body)
+    assert count(pool) == 1
+
+
+def test_a_forked_process_leaves_the_parents_connections_alone(pool: quorate.Pool) -> None:
+    session = pool.read(value("SELECT pg_backend_pid()"))
+    if (child := os.fork()) == 0:
+        try:
+            count(pool)
+        except quorate.ConfigError:
+            pool.close()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0
+    assert pool.read(value("SELECT pg_backend_pid()")) == session
 
 
 def test_a_violation_at_commit_is_not_retried(pool: quorate.Pool) -> None:

@@ -13,6 +13,7 @@ and the body's first result would be returned.
 import inspect
 import itertools
 import math
+import os
 import random
 import threading
 import time
@@ -96,7 +97,7 @@ class Pool:
     """Connections to all nodes of a global database. Safe to share between threads.
 
     The constructor probes the seeds and the nodes that they list, and raises Unavailable if no
-    seed accepts the login. Create the pool after a fork, not before. All times are in seconds.
+    seed accepts the login. It raises ConfigError in a forked process. All times are in seconds.
 
     Args:
         conninfo: A libpq URL or key=value string. Its hosts are the seeds.
@@ -144,6 +145,7 @@ class Pool:
         )
         options = NodeOptions(max_size, silence_timeout, configure, self._passwords)
         self._timeout = timeout
+        self._process_id = os.getpid()
         self._cluster = Cluster(login, routing, options, probe_interval)
         try:
             self._cluster.start(timeout)
@@ -153,7 +155,9 @@ class Pool:
 
     def close(self) -> None:
         """Stop the probes and close the connections. Borrowed ones close when they return."""
-        self._cluster.close()
+        # A forked process shares the sockets, and would end its parent's sessions.
+        if os.getpid() == self._process_id:
+            self._cluster.close()
 
     def __enter__(self) -> "Pool":
         return self
@@ -230,6 +234,8 @@ class Pool:
 
     @contextmanager
     def _borrow(self, access: Access, deadline: float) -> Iterator[tuple[Address, Connection]]:
+        if os.getpid() != self._process_id:
+            raise ConfigError("the pool belongs to the parent process; create it after the fork")
         with ExitStack() as stack:
             while True:
                 address, node = self._cluster.choose(access, deadline)
@@ -325,15 +331,24 @@ def _transaction(
             connection.isolation_level, connection.read_only = previous
 
 
+def _require_transaction(connection: Connection) -> None:
+    if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
+        raise psycopg.ProgrammingError("a transaction's body must not run COMMIT or ROLLBACK")
+
+
 def _prepare(
     connection: Connection, access: Access, body: Callable[[Connection], T]
 ) -> _Prepared[T]:
-    result = body(connection)
+    try:
+        result = body(connection)
+    except psycopg.Error:
+        # A body that has committed a part of its work cannot run again.
+        _require_transaction(connection)
+        raise
     if inspect.iscoroutine(result) or inspect.isgenerator(result):
         result.close()
         raise TypeError("a transaction's body must finish its work before it returns")
-    if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
-        raise psycopg.ProgrammingError("a transaction's body must not run COMMIT or ROLLBACK")
+    _require_transaction(connection)
     cursor = psycopg.Cursor(connection, row_factory=scalar_row)
     transaction_id = cursor.execute(_BEFORE_COMMIT[access].encode()).fetchone()
     return _Prepared(result, int(transaction_id) if transaction_id else None)

@@ -144,6 +144,22 @@ async fn driver_retries_a_refused_transaction_after_growing_pauses() {
 }
 
 #[tokio::test]
+async fn driver_does_not_repeat_a_body_that_has_ended_its_transaction() {
+    let server = server_with_table().await;
+    let pool = Pool::connect(config(server.sql_address())).await.unwrap();
+    for (ending, committed) in [
+        ("rollback", 0),
+        ("commit", 1),
+        ("commit; do $$ begin raise serialization_failure; end $$", 2),
+    ] {
+        let sql = &format!("insert into t values (1); {ending}");
+        let outcome = pool.transaction(|tx| async move { Ok(tx.batch_execute(sql).await?) }).await;
+        std::assert_matches!(outcome, Err(Error::TransactionEnded));
+        assert_eq!(count(&pool).await, committed);
+    }
+}
+
+#[tokio::test]
 async fn driver_commits_nothing_if_the_transaction_body_fails_or_is_dropped() {
     let server = server_with_table().await;
     let mut config = config(server.sql_address());
