@@ -10,15 +10,17 @@ use sha2::{Digest, Sha256};
 use tests::bank::connect_soon;
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::golden::{self, ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS, Sessions};
+use tests::server::metric;
 use tests::wait::{poll, poll_async};
 use tests::{Server, forming, global, wal};
 
 const USAGE: &str = "usage: golden_directory RELEASE \
-    node|cluster|divided|roles|standby|feed|backup|encrypted|patches|counters|damaged|members|answers";
+    node|cluster|divided|roles|standby|feed|backup|encrypted|patches|counters|damaged|members|\
+    failover|held|converting|answers";
 /// Node options that the SQL scripts in `golden/` depend on.
 const LIMITS: [&str; 4] = ["--version-retention", "20s", "--transaction-memory", "4MiB"];
 const HOMES: [&str; 2] = ["--home-regions", "east,west"];
-const OBJECTS: [&str; 12] = [
+const OBJECTS: [&str; 13] = [
     "homes",
     "objects",
     "objects-5",
@@ -31,8 +33,15 @@ const OBJECTS: [&str; 12] = [
     "indexes-7",
     "objects-8",
     "objects-9",
+    "access-9",
 ];
 const CRASH: [&str; 2] = ["open-work", "large-commits"];
+/// The `pg_hba.conf` for the roles of the script `access-9`.
+const ACCESS_RULES: &str = "\
+host     all  intern    all  reject
+hostssl  all  ann,bob   all  cert
+hostssl  all  all       all  scram-sha-256
+";
 /// A pause that is long enough for a node to make storage durable and to archive its commits.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -54,6 +63,9 @@ async fn main() {
         "counters" => counters(deployment, &archive).await,
         "damaged" => damaged(deployment, &archive).await,
         "members" => members(deployment, &archive).await,
+        "failover" => failover(deployment, &archive).await,
+        "held" => held(deployment, &archive).await,
+        "converting" => converting(deployment, &archive).await,
         "answers" => record_answers(release).await,
         _ => panic!("{USAGE}"),
     }
@@ -64,12 +76,81 @@ async fn node(mut deployment: Deployment, archive: &str) {
     let arguments = [&LIMITS[..], &HOMES, &place].concat();
     let mut node = deployment.prepare("node", true, &arguments);
     node.restart();
+    restrict_access(&node).await;
     // A replication slot stops the garbage collection that `flush` waits for.
     let has_slot = |name: &&&str| ["objects-6", "objects-7"].contains(name);
     let (late, early): (Vec<_>, Vec<_>) = OBJECTS.iter().partition(has_slot);
     write(&node, &[early, vec!["flush"], late, vec!["objects-late"]].concat()).await;
     let sessions = write(&node, &CRASH).await;
     crash([&mut node], sessions).await;
+    deployment.pack(archive, &[("node", &node)]);
+}
+
+/// Rejects the role `intern`, gives `ann` and `bob` client certificates, and revokes that of `ann`.
+async fn restrict_access(server: &Server) {
+    let cert = |arguments: &[&str]| {
+        let mut command = Command::new(tests::server::program());
+        command.arg("cert").args(arguments);
+        command.arg("--certs-dir").arg(server.data_directory().join("certs"));
+        let output = command.output().expect("the program can be started");
+        assert!(output.status.success(), "{output:?}");
+    };
+    cert(&["create-client", "ann", "--days", "36500"]);
+    cert(&["create-client", "bob", "--days", "36500"]);
+    cert(&["revoke-client", "ann"]);
+    std::fs::write(server.data_directory().join("pg_hba.conf"), ACCESS_RULES).expect("written");
+    rows(&connect(server).await, "select pg_reload_conf()").await;
+}
+
+/// Writes the golden archive of an upgrade that is not finalized. The five nodes of release 0.3.0
+/// write more at their cluster version, and the first one holds it.
+async fn held(mut deployment: Deployment, archive: &str) {
+    let names = ["one", "two", "three", "four", "five"];
+    let mut servers = deployment.resume("0.3.0-divided", names);
+    let [one, two, _, four, _] = &servers;
+    deployment.run(one, &["cluster", "hold"]);
+    write(two, &["objects-6", "access-9"]).await;
+    for server in &servers {
+        let address = json!(server.node_address());
+        let is_announced = || {
+            let status = forming::status(one);
+            status["nodes"]
+                .as_array()?
+                .iter()
+                .any(|node| node["node_addr"] == address)
+                .then_some(())
+        };
+        poll(global::LIMIT, is_announced).expect("the node announces its new address");
+    }
+    tokio::time::sleep(SETTLE).await;
+    step(four, 1).await;
+    assert_eq!(forming::status(one)["cluster_version"]["active"], 3);
+    crash(servers.each_mut(), Vec::new()).await;
+    deployment.pack(archive, &Vec::from_iter(names.into_iter().zip(&servers)));
+}
+
+/// Writes the golden archive of a node of release 0.1.0 whose upgrade is finalized. It is killed
+/// when it has converted some of its rows to pages, and has bound some of its definitions.
+async fn converting(mut deployment: Deployment, archive: &str) {
+    /// The table `filler`, and the first rows of the table `wide`.
+    const CONVERTED_BYTES: f64 = 71e6;
+    let mut node = deployment.prepare("node", false, &["--log-level", "info"]);
+    golden::install("format-3-objects", &node);
+    node.restart();
+    write(&node, &["converting-9"]).await;
+    node.stop();
+    // With this seed a step of the conversion has a few KiB, so `wide` takes about a minute.
+    node.options_mut().more.push("--tiny-thresholds=12".to_owned());
+    node.restart();
+    deployment.run(&node, &["cluster", "finalize"]);
+    let has_advanced = || {
+        let bytes = metric(&node, "quorate_storage_converted_bytes_total")?;
+        (bytes > CONVERTED_BYTES).then_some(())
+    };
+    poll(global::LIMIT, has_advanced).expect("the conversion advances");
+    let sessions = write(&node, &["converting-9-late"]).await;
+    crash([&mut node], sessions).await;
+    assert!(!node.log().contains("has converted its rows"), "the conversion had ended");
     deployment.pack(archive, &[("node", &node)]);
 }
 
@@ -115,7 +196,7 @@ async fn divided(mut deployment: Deployment, archive: &str) {
     start_with(three, "--join", one);
     forming::wait_formed(one, 3);
     deployment.run(one, &["cluster", "set", "--copies", "3"]);
-    write(one, &["divided", "placed", "indexes-7", "objects-8"]).await;
+    write(one, &["divided", "placed", "indexes-7", "objects-8", "objects-9"]).await;
     start_with(four, "--join", one);
     start_with(five, "--join", one);
     forming::assert_placed(one, [128, 128, 256, 128, 128]);
@@ -188,7 +269,7 @@ async fn standby(mut deployment: Deployment, archive: &str) {
     primary.restart();
     start_with(&mut standby, "--standby-of", &primary);
     global::wait_role(&standby, "standby", 1);
-    write(&primary, &["spread", "objects-9", "slots-9", "slots-9-changes"]).await;
+    write(&primary, &["spread", "objects-9", "access-9", "slots-9", "slots-9-changes"]).await;
     step(&primary, 1).await;
     global::converge(&primary, &standby, "table steps").await;
     tokio::time::sleep(SETTLE).await;
@@ -218,6 +299,26 @@ async fn standby(mut deployment: Deployment, archive: &str) {
     }
     primary.kill();
     deployment.pack(archive, &[("primary", &primary), ("standby", &standby)]);
+}
+
+/// Writes the golden archive of a failover that has lost commits. The former primary has exported
+/// them and follows the new one. Nobody has replayed them.
+async fn failover(mut deployment: Deployment, archive: &str) {
+    let [mut former, mut new] = ["former", "new"].map(|name| deployment.prepare(name, false, &[]));
+    former.restart();
+    start_with(&mut new, "--standby-of", &former);
+    global::wait_role(&new, "standby", 1);
+    write(&former, &["spread"]).await;
+    global::converge(&former, &new, "table spread order by 1").await;
+    new.stop();
+    write(&former, &["lost-9"]).await;
+    global::export(&mut former, &mut new);
+    former.spawn();
+    global::wait_role(&former, "standby", 2);
+    step(&new, 1).await;
+    global::converge(&new, &former, "table steps").await;
+    crash([&mut former, &mut new], Vec::new()).await;
+    deployment.pack(archive, &[("former", &former), ("new", &new)]);
 }
 
 /// Writes the golden archive of a node whose id counters have wrapped around, and whose slot is two
@@ -422,6 +523,7 @@ async fn record_answers(release: &str) {
     record(&format!("{release}-divided"), five, &scripts).await;
     record(&format!("{release}-feed"), ["publisher"], &["feed-8", "feed-7", "feed"]).await;
     record(&format!("{release}-counters"), ["node"], &["stalled-9", "reused-9"]).await;
+    record(&format!("{release}-converting"), ["node"], &["converting-9"]).await;
 }
 
 /// Opens the nodes of an archive, and records the first one's answers.

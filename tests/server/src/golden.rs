@@ -22,15 +22,19 @@ pub fn path(file: &str) -> PathBuf {
 /// Extracts a golden archive that holds a single data directory, and starts a node on that copy.
 pub fn open(archive: &str, options: Options) -> Server {
     let mut server = Server::prepare(options);
+    install(archive, &server);
+    server.restart();
+    server
+}
+
+/// Extracts a golden archive that holds a single data directory, as that of `server`.
+pub fn install(archive: &str, server: &Server) {
     // The early archives are mostly preallocated zeros, which are slow to write to disk. The copy has
     // holes in their place.
     let unpacked = tempfile::tempdir().expect("a temporary directory");
     extract(archive, unpacked.path(), &[]);
     let mut copy = Command::new("cp");
     succeed(copy.args(["-a", "--sparse=always"]).arg(unpacked.path()).arg(server.data_directory()));
-    drop(unpacked);
-    server.restart();
-    server
 }
 
 /// The connection string with which a subscription reaches `publisher`.

@@ -59,6 +59,15 @@ fn write_launcher_at(folder: &Path, time: SystemTime) -> PathBuf {
     write_launcher(folder, "LD_PRELOAD=\"$PWD/clock.so $LD_PRELOAD\"")
 }
 
+fn read_manifest(folder: &Path) -> Value {
+    let manifest = std::fs::read(folder.join(MANIFEST)).expect("there is a manifest");
+    serde_json::from_slice(&manifest).expect("the manifest is JSON")
+}
+
+fn free_writer_address() -> SocketAddr {
+    SocketAddr::from((WRITER_HOST, free_address().port()))
+}
+
 impl Deployment {
     pub fn empty() -> Deployment {
         let folder = TempDir::new().expect("a temporary directory");
@@ -77,8 +86,7 @@ impl Deployment {
         let manifest = (!members.is_empty()).then_some(MANIFEST);
         extract(archive, folder.path(), &[members, manifest.as_slice()].concat());
         let file = folder.path().join(MANIFEST);
-        let manifest = std::fs::read(&file).expect("there is a manifest");
-        let manifest: Value = serde_json::from_slice(&manifest).expect("the manifest is JSON");
+        let manifest = read_manifest(folder.path());
         // The manifest was written last, and tar has restored its modification time.
         let packed_at = file.metadata().and_then(|file| file.modified()).expect("a file time");
         let ahead = Duration::from_secs(manifest["clock_ahead"].as_u64().unwrap_or(0));
@@ -141,11 +149,24 @@ impl Deployment {
     /// deployment is packed and unpacked, [`Deployment::open`] starts the node with the same
     /// `arguments`, but without the directory of extensions.
     pub fn prepare(&mut self, name: &str, secure: bool, arguments: &[&str]) -> Server {
-        let address = SocketAddr::from((WRITER_HOST, free_address().port()));
+        let address = free_writer_address();
         self.manifest["nodes"][name] =
             json!({ "address": address, "secure": secure, "arguments": arguments });
         let options = Options { secure, node: Some(address), ..self.options() }.with(arguments);
         Server::prepare(options.with(&["--extension-dir", &path("extensions").to_string_lossy()]))
+    }
+
+    /// Fills an empty deployment from an earlier golden archive, and starts all its nodes, so that
+    /// they can write more and be packed again.
+    pub fn resume<const N: usize>(&mut self, archive: &str, names: [&str; N]) -> [Server; N] {
+        extract(archive, self.folder.path(), &[]);
+        self.manifest = read_manifest(self.folder.path());
+        let mut servers = self.spawn_at(names, free_writer_address);
+        for (name, server) in names.into_iter().zip(&servers) {
+            self.manifest["nodes"][name]["address"] = json!(server.node_address());
+        }
+        Deployment::wait_ready(&mut servers);
+        servers
     }
 
     /// Adds to the recorded arguments of every node.
@@ -166,10 +187,18 @@ impl Deployment {
 
     /// Like [`Deployment::open`], but does not wait until the nodes are ready.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
+        self.spawn_at(names, free_address)
+    }
+
+    fn spawn_at<const N: usize>(
+        &self,
+        names: [&str; N],
+        new_address: fn() -> SocketAddr,
+    ) -> [Server; N] {
         let nodes = self.manifest["nodes"].as_object().expect("there are nodes");
         // Give every node of the archived cluster a new address, including the nodes that are not
         // in `names`. Those nodes are not started, so nothing listens at their addresses.
-        let addresses: Vec<_> = nodes.keys().map(|name| (name, free_address())).collect();
+        let addresses: Vec<_> = nodes.keys().map(|name| (name, new_address())).collect();
         let reach = addresses.iter().map(|(name, new)| {
             format!("{}={new}", nodes[*name]["address"].as_str().expect("an address"))
         });

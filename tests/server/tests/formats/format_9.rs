@@ -96,13 +96,22 @@ async fn standby_of_format_9_takes_over_alone_with_the_slots_and_inventory_of_it
 async fn slots_of_format_9_send_the_same_lsns_before_and_after_a_switchover() {
     let deployment = Deployment::unpack("format-9-standby", &[]);
     let [primary, standby] = &deployment.open(["primary", "standby"]);
+    assert_slots_follow_a_switchover(&deployment, primary, standby).await;
+}
+
+/// Lets the standby catch up and makes it the primary. Both must have the recorded changes.
+pub async fn assert_slots_follow_a_switchover(
+    deployment: &Deployment,
+    primary: &Server,
+    standby: &Server,
+) {
     global::wait_role(primary, "primary", 3);
     let warnings = || forming::status(primary)["protection_warnings"].to_string();
     let is_reported = poll(global::LIMIT, || warnings().contains("--audit ddl").then_some(()));
     assert!(is_reported.is_some(), "{}", warnings());
     let assert_unchanged = async |server: &Server| {
         for slot in ["unread", "partly_read"] {
-            assert_eq!(unread_changes(server, slot).await, recorded_changes(&deployment, slot));
+            assert_eq!(unread_changes(server, slot).await, recorded_changes(deployment, slot));
         }
     };
     assert_unchanged(primary).await;
@@ -117,7 +126,7 @@ async fn slots_of_format_9_send_the_same_lsns_before_and_after_a_switchover() {
     let commits = "select array_agg(lsn order by number) = array_agg(distinct lsn order by lsn), count(*)
         from pg_logical_slot_peek_changes('unread', null, null) with ordinality c (lsn, xid, data, number)
         where data like 'COMMIT%'";
-    let earlier = recorded_changes(&deployment, "unread");
+    let earlier = recorded_changes(deployment, "unread");
     let earlier = earlier.iter().filter(|change| change.contains("|COMMIT")).count();
     assert_eq!(sql(standby, commits).await, [format!("t|{}", earlier + 1)]);
     assert_eq!(steps(standby).await, ["1", "2", "3"]);

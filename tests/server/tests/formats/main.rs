@@ -13,6 +13,7 @@ mod format_9;
 mod release_0_3_0;
 mod release_0_4_0;
 mod release_0_5_0;
+mod release_0_6_0;
 
 use tests::Server;
 use tests::command::assert_intact;
