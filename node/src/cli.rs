@@ -81,6 +81,7 @@ enum Command {
     /// time that the archive can restore.
     Restore(Box<restore::RestoreCommand>),
     /// Prepare a writable copy-on-write clone, which reads unchanged rows from the archive.
+    #[command(mut_arg("skip_sequences", restore::skip_nothing_by_default))]
     Clone(restore::RestoreOptions),
     /// Move a running PostgreSQL database into the cluster: copy it, follow it, and cut over.
     Import(Box<import::ImportCommand>),

@@ -11,6 +11,7 @@ mod identity;
 pub mod idle_collection;
 mod listeners;
 mod lost_commits;
+mod lost_ids;
 pub mod lost_rows;
 pub mod memory;
 mod open_files;
@@ -25,6 +26,7 @@ mod thresholds;
 use std::sync::Arc;
 
 use data_directory::copies::Provenance;
+use data_directory::lost_ids::LostIds;
 use data_directory::recovery::{self, Recovery};
 use data_directory::rejoin::{Monitor, RejoinOptions};
 use data_directory::{DataDirectory, Running};
@@ -205,6 +207,9 @@ impl Server {
         let Some(seeding_run) = stops.interrupt(standby::prepare(self)).await.transpose()? else {
             return Ok(Ended::Stopped);
         };
+        let Some(lost) = stops.interrupt(lost_ids::request(self)).await.transpose()? else {
+            return Ok(Ended::Stopped);
+        };
         crate::sql::flow_control::answer_probes(member, &self.rpc);
         let (replication, role) = (status.replication.clone(), self.description.role);
         let rules =
@@ -212,10 +217,11 @@ impl Server {
         let Some(()) = stops.interrupt(rules).await else { return Ok(Ended::Stopped) };
         let (mut sql, mut password) = (None, None);
         if !listeners.is_empty() {
-            let (open, generated) = sql::start(self).await?;
+            let (open, generated) = sql::start(self, lost).await?;
             let (addresses, bound) = listeners.into_iter().unzip();
             (sql, password) = (Some(SqlListener { addresses, bound, open }), generated);
         }
+        LostIds::remove(&directory.path)?;
         let launcher = status.processors.get().and_then(|all| all.launcher.clone());
         runtime::spawn(status.installed.clone().watch(launcher));
         crate::protections::watch(status.clone()).await;

@@ -13,6 +13,7 @@
 //! | [`rejoin`] | a node with an unusable WAL joins again under a new id |
 //! | [`salvaged`] | marks a copy that is only for dumping |
 //! | [`recovery`] | the survivors continue after the loss of a majority of the voters |
+//! | [`lost_ids`] | the next start skips the ids that lost commits may have used |
 //! | [`platform`], [`disk_space`] | the real files and threads behind `membership::Platform` |
 //!
 //! A procedure records each step in a file here, and repeats an unfinished step after a crash.
@@ -23,6 +24,7 @@ mod directory;
 pub mod disk_space;
 pub mod initialization;
 pub mod last_addresses;
+pub mod lost_ids;
 pub mod origin;
 pub mod platform;
 pub mod privacy;

@@ -71,6 +71,8 @@ pub struct Origin {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct FirstStart {
     pub reset_admin_password: bool,
+    /// Set only by a restore of release 0.6.0 or earlier. Later ones write [`crate::lost_ids`].
+    #[serde(default)]
     pub skip_sequences: u32,
 }
 

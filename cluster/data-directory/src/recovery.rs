@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordination::lost_ids::Skip;
 use exit::{Code, Exit, from_io};
 use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
@@ -38,6 +39,7 @@ use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use crate::DataDirectory;
+use crate::lost_ids::LostIds;
 use crate::small_files::SmallFile;
 
 pub const FILE: SmallFile<'_> = SmallFile::json::<Record>("recovery.json");
@@ -54,6 +56,9 @@ pub struct Order {
     /// The address of each surviving node, by node id.
     pub survivors: BTreeMap<u32, String>,
     pub keep_later_commits: bool,
+    /// The ids that the survivors skip afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip: Option<Skip>,
 }
 
 impl Order {
@@ -231,6 +236,9 @@ impl Recovery {
         };
         (record.plan, record.waiting_for) = (Some(plan.clone()), Vec::new());
         recovery.store(&directory.path, &record)?;
+        if let Some(skip) = record.order.skip {
+            LostIds::of(skip).write(&directory.path)?;
+        }
         let lost = &record.order.lost;
         crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
         // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a

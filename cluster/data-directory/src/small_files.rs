@@ -30,7 +30,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{access, copies, directory, last_addresses, origin, recovery, rejoin};
+use crate::{access, copies, directory, last_addresses, lost_ids, origin, recovery, rejoin};
 
 /// The cached membership table, which is readable before storage opens.
 pub const ADDRESS_CACHE: SmallFile<'_> = SmallFile::json::<Vec<IgnoredAny>>("nodes.json");
@@ -45,6 +45,7 @@ const ALL: &[SmallFile<'_>] = &[
     access::FILE,
     copies::FILE,
     last_addresses::FILE,
+    lost_ids::FILE,
     origin::FILE,
     recovery::FILE,
     rejoin::FILE,

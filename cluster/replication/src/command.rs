@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use archive::WallTime;
+use coordination::lost_ids::Summary;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -33,7 +34,7 @@ pub struct Command {
     /// A switchover is refused if the standby lacks a part of the primary's inventory other than these.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_different: Vec<String>,
-    /// A failover advances every sequence by this number of values.
+    /// How many values each sequence skips in a failover, in place of an estimate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_sequences: Option<u32>,
     /// The standby to remove.
@@ -102,6 +103,9 @@ pub struct Report {
     /// An upper bound on the time in which neither cluster accepted writes.
     pub write_gap_seconds: Option<f64>,
     pub loss_window: Option<LossWindow>,
+    /// What the sequences skip in a failover.
+    #[serde(default)]
+    pub skipped_ids: Option<Summary>,
     /// The replication slots that cannot be read on the new primary.
     #[serde(default)]
     pub lost_slots: Vec<String>,
@@ -125,6 +129,7 @@ impl Report {
             lag_seconds: None,
             write_gap_seconds: None,
             loss_window: None,
+            skipped_ids: None,
             lost_slots: Vec::new(),
             missing: Vec::new(),
             uncompared_nodes: Vec::new(),

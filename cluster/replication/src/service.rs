@@ -15,11 +15,12 @@ mod export;
 mod gauges;
 mod inventories;
 mod link;
+mod lost_ids;
 pub(crate) mod removal;
 mod reports;
 mod seeding;
 mod sender;
-mod sequences;
+mod sent;
 mod slots;
 mod status;
 
@@ -50,8 +51,8 @@ use self::inventories::Inventories;
 pub use self::inventories::InventorySource;
 use self::link::Link;
 pub use self::link::describe;
+pub use self::lost_ids::IdSkipper;
 use self::reports::LocalPeers;
-pub use self::sequences::SequenceSkipper;
 pub use self::status::{StandbyStatus, Status};
 use crate::batch::Changes;
 use crate::command::{Command, Report};
@@ -149,7 +150,7 @@ pub struct Replication {
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
-    sequence_skipper: OnceLock<SequenceSkipper>,
+    id_skipper: OnceLock<Arc<dyn IdSkipper>>,
     inventory: OnceLock<InventorySource>,
     gauges: Gauges,
 }
@@ -183,7 +184,7 @@ impl Replication {
             is_ready: OnceLock::new(),
             describer: OnceLock::new(),
             canceller: OnceLock::new(),
-            sequence_skipper: OnceLock::new(),
+            id_skipper: OnceLock::new(),
             inventory: OnceLock::new(),
             gauges: Gauges::default(),
         });
@@ -239,10 +240,9 @@ impl Replication {
         self.canceller.get_or_init(|| canceller);
     }
 
-    /// Installs the function that advances every sequence after a failover with `--skip-sequences`.
-    /// The caller supplies the function, because advancing sequences requires the SQL catalog.
-    pub fn set_sequence_skipper(&self, skipper: SequenceSkipper) {
-        self.sequence_skipper.get_or_init(|| skipper);
+    /// Installs what skips the ids of lost commits after a failover.
+    pub fn set_id_skipper(&self, skipper: Arc<dyn IdSkipper>) {
+        self.id_skipper.get_or_init(|| skipper);
     }
 
     /// Installs the function that describes what this node has besides its rows.

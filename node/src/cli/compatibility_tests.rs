@@ -10,6 +10,9 @@ use clap::{Arg, CommandFactory};
 
 use super::{CommandLine, config};
 
+/// Released properties that have changed on purpose. The changelog has an upgrade step for each.
+const CHANGED: &[&str] = &["quorate restore: --skip-sequences lost default=0"];
+
 fn name(argument: &Arg) -> String {
     match argument.get_index() {
         Some(index) => format!("#{index}"),
@@ -92,5 +95,6 @@ fn assert_accepted(released: &str) {
             words.filter(|word| *word != "required" && !current.iter().any(|one| one == word));
         broken.extend(lost.map(|word| format!("{path}: {wanted} lost {word}")));
     }
+    broken.retain(|line| !CHANGED.contains(&line.as_str()));
     assert!(broken.is_empty(), "{broken:#?}");
 }

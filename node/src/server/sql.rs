@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use commit::{PendingReads, StagedConflictCheck, StagedStorage};
+use data_directory::lost_ids::LostIds;
 use exit::Exit;
 use gateway::{ClientListener, Gateway, GatewayConfig};
 use protocol::adjudication::Commit;
@@ -19,7 +20,7 @@ use supervisor::Fleet;
 use super::client_writes::FirstWriteCheck;
 use super::open_files::FileBudget;
 use super::serving::OpenGateway;
-use super::{Server, lost_commits, restart, standby};
+use super::{Server, lost_commits, lost_ids, restart};
 use crate::cli::StartOptions;
 use crate::server::access::{Access, CurrentAccess};
 use crate::sql::flow_control::{FlowControl, Pacer};
@@ -29,9 +30,15 @@ use crate::sql::{bootstrap, peers};
 
 /// Starts the SQL services, and returns a function that opens the gateway. Also returns the admin
 /// password, if it was generated during this start.
-pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String>), Exit> {
+pub(super) async fn start(
+    server: &Server,
+    lost: Option<LostIds>,
+) -> Result<(OpenGateway, Option<String>), Exit> {
     let Server { options, directory, member, status, .. } = server;
     let services = make_services(server)?;
+    if let Some(lost) = lost {
+        lost_ids::finish(&services, &lost.reached).await?;
+    }
     let mut password = None;
     if directory.identity.joined.is_none() {
         password = bootstrap::ensure(&services, directory).await?;
@@ -39,7 +46,7 @@ pub(super) async fn start(server: &Server) -> Result<(OpenGateway, Option<String
     runtime::spawn(member.lag().clone().run());
     server.client_writes.expect_clients();
     status.replication.set_describer(lost_commits::describer(&services));
-    status.replication.set_sequence_skipper(standby::sequence_skipper(services.clone()));
+    status.replication.set_id_skipper(Arc::new(lost_ids::Skipper(services.clone())));
     let sessions = services.clone();
     runtime::spawn(status.replication.on_demotion(move || sessions.end_sessions_of_primary()));
     server.checks.enable_sql(&services);

@@ -14,9 +14,7 @@ use exit::{Code, Exit};
 use membership::member::identity::ClusterConfig;
 use membership::{Identity, Member};
 use protocol::ClusterVersion;
-use query_processor::Services;
-use query_processor::jobs::restored::sequence_skips;
-use replication::service::{Config, SequenceSkipper, describe};
+use replication::service::{Config, describe};
 use replication::{Description, Replication};
 use transport::{Security, TransportConfig};
 
@@ -257,10 +255,4 @@ pub(super) async fn until_reseeded(server: &Server, run: u64) -> Exit {
     }
     server.status.replication.until_reseeded(run).await;
     Exit::new(Code::Restart, "the cluster is copying the primary's rows again")
-}
-
-pub fn sequence_skipper(services: Arc<Services>) -> SequenceSkipper {
-    Box::new(move |tau, count| {
-        sequence_skips(&services, tau, count).map_err(|error| error.to_string())
-    })
 }

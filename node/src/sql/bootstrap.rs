@@ -43,7 +43,6 @@ async fn finish_restore(
     let Some(mut origin) = Origin::read(&directory.path)? else { return Ok(None) };
     let Some(wanted) = origin.first_start.take() else { return Ok(None) };
     let failed = |error| Exit::failure(format!("could not finish the restore: {error}"));
-    restored::skip_sequences(services, wanted.skip_sequences).await.map_err(failed)?;
     let is_locked_out =
         directory.identity.secure && !restored::admin_has_password(services).map_err(failed)?;
     let password =

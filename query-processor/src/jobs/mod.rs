@@ -28,6 +28,7 @@ mod backfill;
 pub mod bootstrap;
 mod catalog_migration;
 pub mod garbage;
+pub mod lost_ids;
 pub mod restored;
 mod rewrite;
 pub(crate) mod schema_change;
@@ -101,6 +102,8 @@ impl Worker {
             self.watched.clear();
             return Ok(());
         }
+        // This comes first, because a job may need an OID, and would wait for the skip.
+        lost_ids::finish(services, &lost_ids::Reached::default()).await?;
         if !self.watched.is_empty() {
             // No job makes progress while the cluster cannot commit, so that time does not count.
             let began = Instant::now();

@@ -3,25 +3,17 @@
 //!
 //! Those changes are made before any session exists, and are safe to repeat.
 
-use std::sync::Arc;
-
 use catalog::databases::rows_of;
-use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role, Sequence};
+use catalog::{BOOTSTRAP_DATABASE, BOOTSTRAP_ROLE, Catalog, Descriptor, Role};
 use protocol::key::{JOB_TABLE, STAGED_CONTENT_TABLE};
 use protocol::storage::StoredRow;
-use protocol::threshold::Threshold;
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::job_record::{Job, State};
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
-use crate::services::sequences::rows::Stored;
-use crate::services::sequences::{definition_of, reserve};
 use crate::services::{Services, scram};
-
-/// The number of sequences that a restore advances in one transaction.
-const BATCH: Threshold = Threshold::new(1_000, 1..=8);
 
 /// The tables of a backup that are still in use, by the same rules that the [garbage
 /// collector](super::garbage) applies. Every other table in the backup was dropped, replaced by a
@@ -80,50 +72,6 @@ pub async fn set_admin_password(services: &Services, password: &str) -> SqlResul
         ))
     };
     services.committer.run_internal_transaction(make).await
-}
-
-/// Skips the next `count` values of every sequence in every database, stopping at a sequence's
-/// limit.
-pub async fn skip_sequences(services: &Services, count: u32) -> SqlResult<()> {
-    if count == 0 {
-        return Ok(());
-    }
-    let catalogs = services.all_catalogs(services.storage.watermark())?;
-    for batch in sequences_of(&catalogs).chunks(BATCH.get()) {
-        services
-            .committer
-            .run_internal_transaction(|tau| Ok((skip(services, batch, tau, count)?, ())))
-            .await?;
-    }
-    Ok(())
-}
-
-/// Returns the writes that [`skip_sequences`] would make as of `tau`, without committing them. A
-/// failover commits them itself.
-pub fn sequence_skips(services: &Services, tau: Timestamp, count: u32) -> SqlResult<Vec<Write>> {
-    skip(services, &sequences_of(&services.all_catalogs(tau)?), tau, count)
-}
-
-fn sequences_of(catalogs: &[Arc<Catalog>]) -> Vec<(Oid, &Sequence)> {
-    let relations = catalogs.iter().flat_map(|catalog| catalog.relations());
-    relations.filter_map(|relation| Some((relation.oid, relation.sequence.as_ref()?))).collect()
-}
-
-fn skip(
-    services: &Services,
-    sequences: &[(Oid, &Sequence)],
-    tau: Timestamp,
-    count: u32,
-) -> SqlResult<Vec<Write>> {
-    let mut writes = Vec::new();
-    for &(oid, definition) in sequences {
-        let definition = &definition_of(definition);
-        let stored = Stored::read(&*services.storage, oid, tau)?;
-        if let Some((.., after)) = reserve(stored.counter(definition)?, definition, count.into()) {
-            writes.extend(stored.advanced_to(after).update(oid));
-        }
-    }
-    Ok(writes)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult, sqlstate};
 use uuid::Uuid;
 
-pub use self::blocks::Blocks as IdBlocks;
+pub use self::blocks::{Blocks as IdBlocks, reached_oids, skip_oids};
 pub(super) use self::spaces::first_table_with_rows;
 pub use self::spaces::{Space, first_reused_id};
 use crate::services::temporary_tables::FIRST_LOCAL_TABLE;

@@ -41,7 +41,7 @@ const RANGE: u32 = 1 << 16;
 const USED_IDS: Threshold = Threshold::new(RANGE as usize, 16..=32);
 const RANGES: u32 = (FIRST_LOCAL_TABLE - FIRST_TEMPORARY_TABLE) / RANGE;
 /// The first byte of the keys in `SEQUENCE_TABLE` that record reserved ranges of table ids. The OID
-/// counter uses 0, and sequences use 1.
+/// counter uses 0, sequences use 1, and the skip of lost ids uses 3.
 const TAG: u8 = 2;
 
 /// Allocates ids for temporary tables. Only the node's own instance is used.

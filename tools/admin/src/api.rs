@@ -70,6 +70,9 @@ pub struct RecoveryRequest {
     pub allow_data_loss: bool,
     #[serde(default)]
     pub keep_later_commits: bool,
+    /// How many values each sequence skips, in place of an estimate.
+    #[serde(default)]
+    pub skip_sequences: Option<u32>,
 }
 
 /// One line of the response from [`REPLICATION_PATH`].

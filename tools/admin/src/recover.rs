@@ -33,6 +33,10 @@ pub struct RecoverOptions {
     /// inconsistent.
     #[arg(long)]
     keep_later_commits: bool,
+    /// Skip N values of each sequence, instead of an estimate of those that lost commits have used.
+    /// With 0, their ids are given out again.
+    #[arg(long, value_name = "N")]
+    skip_sequences: Option<u32>,
     /// Print the plan and the outcome as JSON.
     #[arg(long)]
     json: bool,
@@ -100,6 +104,9 @@ impl RecoverOptions {
                 loss.later_commits
             ));
         }
+        if let Some(skipped) = &loss.skipped_ids {
+            self.print(&skipped.to_string());
+        }
         self.print("every survivor restarts; an archive or standby that has a lost commit stops");
         self.print("the lost nodes must be gone for good, and not merely cut off");
     }
@@ -120,6 +127,7 @@ impl RecoverOptions {
             lost: self.lost.iter().copied().collect(),
             allow_data_loss,
             keep_later_commits: self.keep_later_commits,
+            skip_sequences: self.skip_sequences,
         };
         let reply = http_client::post(self.target.node.client()?, RECOVERY_PATH, &request).await?;
         let (code, answer) = (reply.status().as_u16(), reply.text().await?);

@@ -54,7 +54,8 @@ pub enum ReplicationCommand {
         /// Confirm that commits may be lost.
         #[arg(long, required_unless_present = "dry_run")]
         allow_data_loss: bool,
-        /// Advance every sequence by N values, past those that lost transactions have used.
+        /// Skip N values of each sequence, instead of an estimate of those that lost commits have
+        /// used. With 0, their ids are given out again.
         #[arg(long, value_name = "N")]
         skip_sequences: Option<u32>,
         #[command(flatten)]

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use archive::WallTime;
 use clap::Args;
+use data_directory::lost_ids::LostIds;
 use data_directory::recovery::detach::DetachRecovery;
 use data_directory::recovery::reset_wal;
 use exit::Exit;
 use membership::Role;
 use protocol::storage_shard::StorageShard;
+use query_processor::jobs::lost_ids::{self, Cause, Skip};
 
 use crate::backup::print_line;
 use crate::copies::{lacks_rows, lock, open_all_rows, peers};
@@ -24,6 +26,10 @@ pub struct ResetWalOptions {
     /// For a member of a cluster in which no node has an intact WAL: continue as a single node.
     #[arg(long)]
     leave_cluster: bool,
+    /// Skip N values of each sequence, instead of an estimate of those that lost commits have used.
+    /// With 0, their ids are given out again.
+    #[arg(long, value_name = "N")]
+    skip_sequences: Option<u32>,
 }
 
 impl ResetWalOptions {
@@ -53,14 +59,24 @@ impl ResetWalOptions {
                 "the WAL of {shown} is intact; nothing was changed"
             )));
         }
+        let kept_until = WallTime::from_nanos(reset.kept_until.0);
         print_line(&format!(
-            "kept      the commits up to {}\n\
+            "kept      the commits up to {kept_until}\n\
              dropped   {} intact commits, which may depend on lost ones",
-            WallTime::from_nanos(reset.kept_until.0),
             reset.dropped_commits
         ));
+        let window_seconds = WallTime::now().seconds_since(kept_until);
+        let skip = Skip::new(Cause::WalReset, window_seconds, self.skip_sequences);
+        match skip.map(|skip| lost_ids::preview_stored(&*storage, skip)) {
+            Some(Ok(summary)) => print_line(&format!("ids       {summary}")),
+            Some(Err(error)) => print_line(&format!("ids       the start reports them: {error}")),
+            None => {}
+        }
         if self.dry_run {
             return Ok(());
+        }
+        if let Some(skip) = skip {
+            LostIds::of(skip).write(path)?;
         }
         let (id, kept) = reset_wal::apply(path, &identity, reset)?;
         if !peers.is_empty()

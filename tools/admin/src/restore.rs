@@ -1,14 +1,15 @@
 //! `quorate restore` and `quorate clone`: prepare the data directory of a new cluster from an
 //! archive.
 
+mod lost_ids;
 mod table;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use archive::restore::{self, Progress};
-use archive::{Archive, KeyRange, Location, Parent, Summary, Target, WallTime};
-use clap::Args;
+use archive::{Archive, Image, KeyRange, Location, Parent, Summary, Target, WallTime};
+use clap::{Arg, Args};
 use data_directory::origin::{FirstStart, Method, Origin};
 use data_directory::{DataDirectory, DirectoryLock};
 use exit::{Exit, from_io};
@@ -18,6 +19,7 @@ use membership::member::identity::ClusterConfig;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, StoredRow};
 use protocol::{TableId, Timestamp};
+use query_processor::jobs::lost_ids::Summary as SkipSummary;
 use query_processor::jobs::restored::LiveTables;
 use serde_json::json;
 use storage::{DiskEngine, DiskOptions};
@@ -86,13 +88,18 @@ pub struct RestoreOptions {
     /// Generate a new password for role admin at the first start, instead of keeping the source's.
     #[arg(long)]
     reset_admin_password: bool,
-    /// Advance every sequence by N values at the first start, past those that the source issued
-    /// later.
-    #[arg(long, default_value_t = 0, value_name = "N")]
-    skip_sequences: u32,
+    /// Skip N values of each sequence, instead of an estimate of those that lost commits have used.
+    /// With 0, their ids are given out again.
+    #[arg(long, value_name = "N")]
+    skip_sequences: Option<u32>,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// Adapts `--skip-sequences` to `quorate clone`. A clone loses nothing, because its source goes on.
+pub fn skip_nothing_by_default(option: Arg) -> Arg {
+    option.default_value("0").help("Skip N values of each sequence, beyond the last in the archive")
 }
 
 /// Shows progress on standard error.
@@ -224,11 +231,12 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
         },
         pin,
         is_temporary: false,
-        first_start: Some(FirstStart { reset_admin_password, skip_sequences }),
+        first_start: Some(FirstStart { reset_admin_password, skip_sequences: 0 }),
     };
     origin.write(path)?;
     load(&archive, &origin, path)?;
     data_directory::access::restore(path, &archive, timestamp)?;
+    let skipped_ids = lost_ids::prepare(&archive, &origin, skip_sequences, path)?;
     let directory = write_identity(lock, &archive)?;
     let document = json!({
         "data_dir": path.display().to_string(),
@@ -237,12 +245,13 @@ pub async fn run(method: Method, options: RestoreOptions) -> Result<(), Exit> {
         "time": origin.parent.time,
         "name": (method == Method::Clone).then_some(&origin.pin),
         "resumed": resumed,
+        "skipped_ids": skipped_ids,
         "took_ms": started.elapsed().as_millis() as u64,
     });
     print_line(&if options.json {
         document.to_string()
     } else {
-        describe(&origin, &options, started.elapsed())
+        describe(&origin, &options, skipped_ids.as_ref(), started.elapsed())
     });
     Ok(())
 }
@@ -287,14 +296,17 @@ fn keep_or_discard_earlier(path: &Path, archive: &Archive, pin: &str) -> Result<
 /// and reports the error itself if it persists.
 fn live_tables(archive: &Archive, at: Timestamp) -> Option<LiveTables> {
     let image = archive.image(at).ok()?;
-    LiveTables::read(|start| {
-        let range = KeyRange { end: prefix_end(&start), start };
-        let (mut rows, mut found) = (image.rows(&range, Direction::Ascending).ok()?, Vec::new());
-        while let Some((key, value)) = rows.next_row().ok()? {
-            found.push(StoredRow { key: key.to_vec().into(), value: value.to_vec().into() });
-        }
-        Some(found)
-    })
+    LiveTables::read(|start| rows_with_prefix(&image, start).ok())
+}
+
+fn rows_with_prefix(image: &Image, start: Vec<u8>) -> archive::Result<Vec<StoredRow>> {
+    let range = KeyRange { end: prefix_end(&start), start };
+    let mut rows = image.rows(&range, Direction::Ascending)?;
+    let mut found = Vec::new();
+    while let Some((key, value)) = rows.next_row()? {
+        found.push(StoredRow { key: key.to_vec().into(), value: value.to_vec().into() });
+    }
+    Ok(found)
 }
 
 fn load(archive: &Archive, origin: &Origin, path: &Path) -> Result<(), Exit> {
@@ -312,7 +324,12 @@ fn load(archive: &Archive, origin: &Origin, path: &Path) -> Result<(), Exit> {
     }?)
 }
 
-fn describe(origin: &Origin, options: &RestoreOptions, took: Duration) -> String {
+fn describe(
+    origin: &Origin,
+    options: &RestoreOptions,
+    skipped_ids: Option<&SkipSummary>,
+    took: Duration,
+) -> String {
     let (path, seconds) = (options.data_dir.display(), took.as_secs_f64());
     let mut lines = vec![
         format!(
@@ -329,6 +346,7 @@ fn describe(origin: &Origin, options: &RestoreOptions, took: Duration) -> String
                 .to_owned(),
         );
     }
+    lines.extend(skipped_ids.map(|summary| format!("ids       {summary}")));
     if origin.method == Method::Clone {
         lines.push(format!(
             "base      {} in {}; delete it when the clone is gone",

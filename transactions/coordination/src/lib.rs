@@ -13,11 +13,13 @@
 //! | [`lock_rows`] | what those two need from their node |
 //! | [`notifications`] | delivery of notifications |
 //! | [`sequences`] | blocks of sequence values |
+//! | [`lost_ids`] | skipping the ids that lost commits may have used |
 
 pub mod advisory;
 pub mod barriers;
 pub mod collection;
 pub mod lock_rows;
+pub mod lost_ids;
 pub mod notifications;
 pub mod sequences;
 pub mod waits;

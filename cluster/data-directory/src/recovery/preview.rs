@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use archive::WallTime;
 use bytes::Bytes;
+use coordination::lost_ids::Summary;
 use futures::future::{BoxFuture, join_all};
 use journal::Remainder;
 use membership::health::fault_tolerance::slots_missing_from;
@@ -37,6 +38,9 @@ pub struct DataLoss {
     /// The number of commits in the surviving nodes' journals that are later than `complete_until`.
     pub later_commits: u64,
     pub journals: Vec<JournalSource>,
+    /// What the sequences skip. `None` if they skip nothing, or if this node has no catalog.
+    #[serde(default)]
+    pub skipped_ids: Option<Summary>,
 }
 
 /// Names the surviving node whose copy of a journal's log is used after the recovery.
@@ -235,6 +239,7 @@ async fn data_loss(
         complete_until: WallTime::from_nanos(plan.cut.0.saturating_sub(ahead)),
         later_commits: journals.iter().map(|source| source.later_commits).sum(),
         journals,
+        skipped_ids: None,
     })
 }
 

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::WallTime;
+use coordination::lost_ids::{Cause, Skip};
 use tokio::time::{Instant, sleep, timeout_at};
 use topology::ClusterRole;
 use uuid::Uuid;
 
 use super::inventories::{self, Comparison};
-use super::{Replication, nanos, removal, sequences};
+use super::{Replication, lost_ids, nanos, removal};
 use crate::batch::Changes;
 use crate::command::{Command, LossWindow, Operation, Outcome, Report};
 use crate::error::{Error, Result};
@@ -339,6 +340,11 @@ impl Run<'_> {
         let notes = failover_notes(&before, &replies, is_removed);
         let (mut complete, mut lineage) = (service.complete(&before.state), planned.lineage());
         let (mut outcome, mut epoch) = (Outcome::DryRun, planned.timeline().epoch);
+        let fork = planned.history().last().and_then(|timeline| timeline.fork.as_ref());
+        let kept_until = complete.max(fork.map(|fork| fork.position.watermark));
+        let lost_nanos = kept_until.map_or(0, |kept_until| service.now().nanos_since(kept_until));
+        let lost_seconds = Duration::from_nanos(lost_nanos).as_secs_f64();
+        let skip = Skip::new(Cause::Failover, lost_seconds, self.command.skip_sequences);
         if !self.command.dry_run {
             let detached = crate::directory::Directory::new(Uuid::new_v4());
             let promote = |record: &Record, start: &_| {
@@ -349,9 +355,11 @@ impl Run<'_> {
                 };
                 Ok(record.state.fail_over(start).map(|state| record.with_state(state)))
             };
-            let count = self.command.skip_sequences.unwrap_or(0);
-            let skips = |tau| sequences::skips(service.sequence_skipper.get(), tau, count);
-            let after = self.retry(|| service.update_with(skips, promote)).await?;
+            let request_skip = |tau| lost_ids::request(service, skip, tau);
+            let after = self.retry(|| service.update_with(request_skip, promote)).await?;
+            if let Some(skipper) = service.id_skipper.get() {
+                skipper.wake();
+            }
             let timeline = after.state.history().last().filter(|_| after.state.is_writable());
             let timeline = timeline.ok_or_else(|| not_a_standby(after.state.role()))?;
             complete = complete.max(timeline.fork.as_ref().map(|fork| fork.position.watermark));
@@ -378,7 +386,28 @@ impl Run<'_> {
         let lag_seconds = Some(window.seconds);
         let mut report = self.report(outcome, message);
         service.name_lost_slots(&mut report, &lineage);
+        if let Some(skip) = skip {
+            self.report_skip(skip, &mut report).await?;
+        }
         Ok(Report { previous_primary, lag_seconds, loss_window: Some(window), ..report })
+    }
+
+    /// Adds to the report of a failover what `skip` does. Unless this is a dry run, first waits until
+    /// the skip has finished.
+    async fn report_skip(&self, skip: Skip, report: &mut Report) -> Result<()> {
+        report.skipped_ids = if self.command.dry_run {
+            Some(self.retry(|| lost_ids::preview(self.service, skip)).await?)
+        } else {
+            while lost_ids::finished(self.service).is_none() && Instant::now() < self.deadline {
+                sleep(POLL_INTERVAL).await;
+            }
+            lost_ids::finished(self.service)
+        };
+        report.message += &match &report.skipped_ids {
+            Some(summary) => format!("; {summary}"),
+            None => "; nextval waits until all sequences have skipped the lost ids".to_owned(),
+        };
+        Ok(())
     }
 
     /// Applies `change` to the primary's list of member clusters. Stores nothing if this is a dry

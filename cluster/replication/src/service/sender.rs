@@ -12,7 +12,7 @@ use protocol::storage::ReadStorage;
 use tokio::time::Instant;
 use transport::{Stream, StreamSender};
 
-use super::{Replication, blocking};
+use super::{Replication, blocking, sent};
 use crate::batch::{BATCH_BYTES, Batcher, Changes};
 use crate::error::{Error, Result};
 use crate::simulated::{Mutation, compare_positions, is_mutated};
@@ -139,11 +139,36 @@ impl Replication {
         if from.timeline.primary != self.cluster_id() {
             return Err(Error::unavailable("the checkpoint is of another cluster's timeline"));
         }
-        self.check_on_history(&from.position, from.last_write).await?;
+        let checked = self.check_on_history(&from.position, from.last_write).await;
         self.refresh()?;
-        if self.record().is_some_and(|record| record.state.has_lost_timeline_of(from)) {
-            return Err(Error::Diverged);
+        match checked {
+            Ok(()) | Err(Error::Trimmed)
+                if self.record().is_some_and(|record| record.state.has_lost_timeline_of(from)) =>
+            {
+                return Err(Error::Diverged);
+            }
+            Err(Error::Trimmed) if !sent::has_commits_of(self, header.from, from)? => {
+                return Err(Error::refused(sent::UNPROVEN));
+            }
+            checked => checked?,
         }
+        let streamed = self.stream_commits(sender, header, from, until).await;
+        let standby = header.from;
+        match sent::record(self, standby).await {
+            Ok(()) => tracing::info!(%standby, "the stream to a standby has ended"),
+            Err(error) => tracing::info!(%standby, %error, "could not record the end of a stream"),
+        }
+        streamed
+    }
+
+    /// Sends the commits after `from`, which must be on this cluster's history.
+    async fn stream_commits(
+        &self,
+        sender: &mut StreamSender,
+        header: &wire::Header,
+        from: &Checkpoint,
+        until: Option<Timestamp>,
+    ) -> Result<()> {
         let open = |from: Checkpoint| {
             (CommitStream::new(from.position.clone()), Batcher::new(from, until))
         };

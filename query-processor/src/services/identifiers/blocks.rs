@@ -8,8 +8,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordination::lost_ids::{Reached, reserve_after_skip};
 use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
-use protocol::storage::{ReadError, SnapshotPin};
+use protocol::storage::{ReadError, SnapshotPin, StoredRow};
 use protocol::transaction::{ConflictClass, Write};
 use protocol::{Feature, Timestamp};
 use types::oid::FIRST_USER_OID;
@@ -28,6 +29,9 @@ const BLOCK_LIFE_MIN: Duration = Duration::from_secs(1);
 const PIN_TRIES: usize = 16;
 /// The byte that follows the value of the retired counter.
 const RETIRED: u8 = 1;
+/// The most OIDs of catalog objects, and of large objects, that are skipped after a loss of commits.
+const SKIPPED_OBJECTS: u32 = 1 << 18;
+const SKIPPED_LARGE_OBJECTS: u32 = 1 << 24;
 
 struct Block {
     ids: Range<u32>,
@@ -104,9 +108,15 @@ pub fn next_old(services: &Services) -> SqlResult<Option<u32>> {
         let end = end.ok_or_else(|| needs_finalization("out of object identifiers"))?;
         Ok((vec![write(old_key(), end.to_be_bytes().to_vec())], next..end))
     };
-    take(services, None, |_| {
-        interruptible::block_on(services, services.committer.run_internal_transaction(reserve))
-    })
+    take(services, None, |_| commit_reservation(services, reserve))
+}
+
+fn commit_reservation(
+    services: &Services,
+    make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, Range<u32>)>,
+) -> SqlResult<Range<u32>> {
+    let reservation = reserve_after_skip(&*services.storage, &services.committer, make);
+    interruptible::block_on(services, reservation)
 }
 
 fn retired(next: u32) -> Vec<u8> {
@@ -137,25 +147,44 @@ fn pin_horizon(services: &Services) -> SqlResult<(Timestamp, Option<SnapshotPin>
     Ok((horizon, pin))
 }
 
+fn times(services: &Services, horizon: Timestamp, block_expiry: Timestamp) -> Times {
+    let last_commit = later(block_expiry, services.config.transaction_age);
+    Times { horizon, now: services.clock.now().latest, block_expiry, last_commit }
+}
+
+fn counter_write(space: Space, counter: &Counter) -> Write {
+    write(space.key(), postcard::to_vec(counter).expect("a counter encodes"))
+}
+
+/// The stored counter of `space`, or else its first state. That may retire the old counter, by an
+/// addition to `writes`.
+fn counter_or_first(
+    services: &Services,
+    space: Space,
+    tau: Timestamp,
+    times: Times,
+    writes: &mut Vec<Write>,
+) -> SqlResult<Counter> {
+    let next = match (read_counter(services, space, tau)?, space) {
+        (Some(counter), _) => return Ok(counter),
+        (None, Space::Objects | Space::Tables { .. }) => {
+            let (next, _) = read_old(services, tau)?;
+            writes.push(write(old_key(), retired(next)));
+            next
+        }
+        (None, Space::LargeObjects) => 0,
+        (None, Space::Indexes { .. }) => first_reused_id().into(),
+    };
+    Ok(Counter::after(next, &space.numbers(), times))
+}
+
 fn reserve(services: &Services, space: Space, block_expiry: Timestamp) -> SqlResult<Range<u32>> {
     let (horizon, _pin) = pin_horizon(services)?;
-    let last_commit = later(block_expiry, services.config.transaction_age);
-    let times = Times { horizon, now: services.clock.now().latest, block_expiry, last_commit };
+    let times = times(services, horizon, block_expiry);
     let numbers = space.numbers();
     let make = |tau| {
         let mut writes = Vec::new();
-        let mut counter = match (read_counter(services, space, tau)?, space) {
-            (Some(counter), _) => counter,
-            (None, Space::Objects | Space::Tables { .. }) => {
-                let (next, _) = read_old(services, tau)?;
-                writes.push(write(old_key(), retired(next)));
-                Counter::after(next, &numbers, times)
-            }
-            (None, Space::LargeObjects) => Counter::after(0, &numbers, times),
-            (None, Space::Indexes { .. }) => {
-                Counter::after(first_reused_id().into(), &numbers, times)
-            }
-        };
+        let mut counter = counter_or_first(services, space, tau, times, &mut writes)?;
         let in_use = || space.in_use(services, horizon, tau);
         let block = match space {
             // Two transactions that create one large object conflict, so its OID may be reused at once.
@@ -164,10 +193,51 @@ fn reserve(services: &Services, space: Space, block_expiry: Timestamp) -> SqlRes
                 counter.reserve(space.block_size(), &numbers, times, in_use)?
             }
         };
-        writes.push(write(space.key(), postcard::to_vec(&counter).expect("a counter encodes")));
+        writes.push(counter_write(space, &counter));
         Ok((writes, block.ok_or_else(|| space.exhausted())?))
     };
-    interruptible::block_on(services, services.committer.run_internal_transaction(make))
+    commit_reservation(services, make)
+}
+
+/// The positions of the OID counters in the database that `scan` reads.
+pub fn reached_oids(scan: impl Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>) -> SqlResult<Reached> {
+    let position = |space: Space| -> SqlResult<Option<u32>> {
+        let Some(row) = scan(space.key().to_vec())?.pop() else { return Ok(None) };
+        let counter: Counter = postcard::from_bytes(&row.value).map_err(|_| corrupt())?;
+        Ok(Some(counter.position()))
+    };
+    Ok(Reached {
+        object: position(Space::Objects)?,
+        large_object: position(Space::LargeObjects)?,
+        ..Reached::default()
+    })
+}
+
+/// The writes that skip at most `count` OIDs, beyond those in `reached`.
+pub fn skip_oids(
+    services: &Services,
+    count: u64,
+    reached: &Reached,
+    tau: Timestamp,
+) -> SqlResult<Vec<Write>> {
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    let (next, is_retired) = read_old(services, tau)?;
+    if !is_retired && !services.has(Feature::ReusedIds) {
+        let room = FIRST_HOMED_TABLE.saturating_sub(next);
+        let end = next + count.min(SKIPPED_OBJECTS).min(room / 2);
+        return Ok(vec![write(old_key(), end.to_be_bytes().to_vec())]);
+    }
+    let times = times(services, Timestamp::ZERO, services.clock.now().latest);
+    let mut writes = Vec::new();
+    let mut objects = counter_or_first(services, Space::Objects, tau, times, &mut writes)?;
+    objects.catch_up(reached.object);
+    objects.skip(count.min(SKIPPED_OBJECTS));
+    let mut large = counter_or_first(services, Space::LargeObjects, tau, times, &mut writes)?;
+    large.catch_up(reached.large_object);
+    large.reserve_unchecked(count.min(SKIPPED_LARGE_OBJECTS), &Space::LargeObjects.numbers());
+    writes.push(counter_write(Space::Objects, &objects));
+    writes.push(counter_write(Space::LargeObjects, &large));
+    Ok(writes)
 }
 
 /// The next number of `space`. The cluster must have [`Feature::ReusedIds`].

@@ -108,6 +108,22 @@ impl Counter {
         start..self.free.start
     }
 
+    /// The next id of the current run.
+    pub fn position(&self) -> u32 {
+        self.free.start
+    }
+
+    /// Continues at `reached`, if that lies ahead in the current run.
+    pub fn catch_up(&mut self, reached: Option<u32>) {
+        self.free.start = reached.filter(|id| self.free.contains(id)).unwrap_or(self.free.start);
+    }
+
+    /// Passes over at most `count` ids, and at most half of the current run: the search for the next
+    /// run could return to them.
+    pub fn skip(&mut self, count: u32) {
+        self.free.start += count.min(self.free.end.saturating_sub(self.free.start) / 2);
+    }
+
     /// The next free run, in circular order, that is at least half as long as the longest. Shorter ones
     /// are skipped, because each run costs a search.
     fn next_run(&self, all: &Range<u32>, in_use: &[u32]) -> Option<Range<u32>> {

@@ -1,5 +1,6 @@
 //! Tests which state a restored cluster inherits from its source, and which state it drops.
 
+use serde_json::json;
 use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::wait::poll_async;
@@ -69,6 +70,35 @@ async fn restored_cluster_inherits_sequences_but_not_locks_or_membership() {
     // The source cluster had no passwords. Starting the restored cluster with TLS and
     // authentication must therefore generate a password for `admin`.
     assert_eq!(sql(&store.fork(&["restore"], Options::secure()), "table t").await, ["1"]);
+}
+
+/// Checks: Q1
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_skips_the_ids_that_the_source_used_later_and_a_clone_does_not() {
+    let store = Store::directory();
+    let source = Server::start(store.options());
+    sql(&source, "create sequence big; create sequence small as smallint").await;
+    let time = archived(&source).await;
+    sql(&source, "select setval('big', 5000000000), setval('small', 16767)").await;
+    let object = sql(&source, "select lo_create(0)").await.remove(0);
+    archived(&source).await;
+    let next = format!("select nextval('big'), nextval('small'), lo_create(0) > {object}");
+
+    let mut past = Server::prepare(options());
+    let report = succeeded(store.run(&past, &["restore", "--to", &time, "--json"]));
+    let limited = json!([{ "sequence": "postgres.public.small", "values": 17_767 }]);
+    assert_eq!(report["skipped_ids"]["most_limited"], limited, "{report}");
+    past.restart();
+    let values = report["skipped_ids"]["values"].as_u64().expect("a number");
+    assert_eq!(sql(&past, &next).await, [format!("{}|17768|t", 5_000_000_001 + 100 * values)]);
+    let event = sql(&past, "select description from sys.events where kind = 'skip'").await;
+    assert!(event.concat().ends_with("postgres.public.small skips 17767"), "{event:?}");
+
+    let small = "select nextval('small')";
+    assert_eq!(sql(&store.fork(&["restore"], options()), small).await, ["17768"]);
+    let without = ["restore", "--to", &time, "--skip-sequences", "0"];
+    assert_eq!(sql(&store.fork(&without, options()), small).await, ["1"]);
+    assert_eq!(sql(&store.fork(&["clone"], options()), small).await, ["16768"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +176,10 @@ async fn backup_works_before_an_upgrade_is_finalized() {
     succeeded(quorate(&source, &["backup", "verify"]));
     assert_eq!(forming::status(&source)["cluster_version"]["active"], 1);
     drop(source);
-    let restored = store.fork(&["restore"], options());
+    let skipped = store.fork(&["restore"], options());
+    let next = "create table later (); select nextval('shop.invoices')";
+    assert_eq!(sql(&skipped, next).await, ["465"]);
+    let restored = store.fork(&["restore", "--skip-sequences", "0"], options());
     for script in ["homes-use", "filler-use", "objects-use"] {
         let expected =
             std::fs::read_to_string(golden::path(&format!("{script}.out"))).expect("recorded");

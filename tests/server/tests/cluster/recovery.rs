@@ -40,6 +40,7 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     assert_eq!(rows(&bank::connect_soon(&servers[2]).await, "table later").await, ["1"]);
     let slot = "select pg_create_logical_replication_slot('s', 'pgoutput')";
     rows(&bank::connect_soon(&servers[2]).await, slot).await;
+    rows(&bank::connect_soon(&servers[2]).await, "create sequence small as smallint").await;
     servers[1].kill();
     assert_eq!(plan(&servers[2], "2")["plan"]["data_loss"], Value::Null);
     servers[0].kill();
@@ -49,6 +50,8 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     let unconfirmed = recover(&servers[2], "1,2", &[]);
     assert_eq!(unconfirmed.code, Some(1), "{unconfirmed:?}");
     assert!(unconfirmed.stdout.contains("may be lost"), "{unconfirmed:?}");
+    assert!(unconfirmed.stdout.contains("postgres.public.small skips 2047"), "{unconfirmed:?}");
+    assert_eq!(plan["plan"]["data_loss"]["skipped_ids"]["limited"], 1);
     assert_eq!(forming::voters(&servers[2]), [1, 2, 3]);
 
     let done = recover(&servers[2], "1,2", &["--allow-data-loss", "--wait", "60s"]);
@@ -60,6 +63,8 @@ async fn recovery_from_one_surviving_voter_requires_accepting_data_loss() {
     assert_eq!(slots, [""; 0]);
     servers[2].kill();
     servers[2].restart();
+    let skipped = "select nextval('small'), count(*) from sys.events where kind = 'skip'";
+    assert_eq!(rows(&bank::connect_soon(&servers[2]).await, skipped).await, ["2048|1"]);
     servers[..2].iter_mut().for_each(Server::spawn);
     for lost in &mut servers[..2] {
         assert_eq!(lost.wait_exit().code(), Some(6), "{}", lost.log());
@@ -72,6 +77,7 @@ async fn cluster_recovery_from_learners_yields_consistent_data() {
     let reader = Options::default().with(&["--role", "reader"]);
     let survivors = forming::join(&first, vec![Options::default(), reader]);
     bank::create(&survivors[0]).await.expect("the bank tables are created");
+    rows(&bank::connect_soon(&survivors[0]).await, "create sequence s").await;
     let next = Arc::new(AtomicU64::new(1));
     let load = Load::start(&[&survivors[0]], &next).await;
     load.progress("before the loss", &[&first]).await;
@@ -84,12 +90,16 @@ async fn cluster_recovery_from_learners_yields_consistent_data() {
     first.kill();
     load.end(&mut Vec::new()).await;
     plan(&survivors[1], "1");
-    let done = recover(&survivors[1], "1", &["--allow-data-loss", "--wait", "60s"]);
+    let options = ["--allow-data-loss", "--wait", "60s", "--skip-sequences", "500"];
+    let done = recover(&survivors[1], "1", &options);
     assert_eq!(done.code, Some(0), "{done:?}\n{}\n{}", survivors[0].log(), survivors[1].log());
     for server in &survivors {
         create_table(server).await;
         assert_eq!(bank::violations(server, &seen).await, [""; 0], "{}", server.log());
     }
+    // Both survivors have requested the same skip.
+    let client = bank::connect_soon(&survivors[0]).await;
+    assert_eq!(rows(&client, "select nextval('s')").await, ["501"]);
 }
 
 #[test]

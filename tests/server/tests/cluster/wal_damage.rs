@@ -230,6 +230,7 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     let mut server = Server::start(archived);
     let standby = global::standby(&server, options.clone());
     rows(&connect(&server).await, SLOT).await;
+    rows(&connect(&server).await, "create sequence small as smallint").await;
     insert(&server, 20).await;
     assert_eq!(global::converge(&server, &standby, COUNT).await, ["20"]);
     server.stop();
@@ -253,6 +254,8 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     server.restart();
     let client = connect(&server).await;
     assert_eq!(rows(&client, COUNT).await, ["40"]);
+    assert_eq!(rows(&client, "select nextval('small')").await, ["2048"]);
+    assert!(server.log().contains("after a WAL reset, sequences skip"), "{}", server.log());
     assert_intact(&server);
     let changes = "select * from pg_logical_slot_get_changes('feed', null, null)";
     assert_eq!(failure(&client, changes).await, "55000");

@@ -12,6 +12,8 @@ use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 pub fn fork(deployment: &Deployment, method: &str, to: &str) -> Server {
     let mut server = Server::prepare(deployment.options());
     let mut arguments = vec![method, "--to", to, "--archive", ARCHIVE];
+    // The recorded answers include the positions of sequences.
+    arguments.extend(["--skip-sequences", "0"]);
     if deployment.path("archive.key").exists() {
         arguments.extend(["--archive-key-file", ARCHIVE_KEY]);
     }

@@ -80,7 +80,10 @@ async fn standby_of_format_9_takes_over_alone_with_the_slots_and_inventory_of_it
     let deployment = Deployment::unpack("format-9-standby", &["standby"]);
     let [standby] = deployment.spawn(["standby"]);
     global::wait_status(&standby, |status| status["role"] == "standby");
-    let report = global::failover(&standby);
+    // The recorded answers include the positions of sequences.
+    let failover = ["failover", "--allow-data-loss", "--skip-sequences", "0"];
+    let (_, report) = global::run(&standby, &failover);
+    assert_eq!(report["outcome"], "done", "{report}");
     assert_eq!(report["lost_slots"], json!([]));
     // Only the nodes that wrote the archive had the files of the extensions.
     assert_eq!(report["missing"], json!(["the same extension files"]));

@@ -16,6 +16,7 @@ use super::counter::{Counter, limit_error, reserve};
 use super::refill::Reserved;
 use super::rows::{self, Stored};
 use super::{Host, Mutation, Sequence};
+use crate::lost_ids::reserve_after_skip;
 
 /// How long a report of `last_value` waits for a running refill.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -187,5 +188,5 @@ async fn reserve_block(
         let stored = stored.advanced_to(counter);
         Ok((stored.reservation(oid), Reserved { stored, first, count }))
     };
-    host.committer().run_internal_transaction(make).await
+    reserve_after_skip(&**host.storage(), host.committer(), make).await
 }

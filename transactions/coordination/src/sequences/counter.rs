@@ -64,6 +64,11 @@ impl Counter {
         self
     }
 
+    /// The next value to reserve, or the last one that was reserved.
+    pub fn position(&self) -> i64 {
+        self.next
+    }
+
     /// The sequence's `last_value` and `is_called`, as SQL shows them.
     pub fn shown(&self, definition: &Definition) -> (i64, bool) {
         let (first, last) = match definition.increment > 0 {

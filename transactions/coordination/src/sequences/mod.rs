@@ -21,6 +21,7 @@ mod fetched;
 pub mod ordered;
 mod refill;
 pub mod rows;
+pub mod skip;
 
 use std::cell::Cell;
 use std::sync::Arc;

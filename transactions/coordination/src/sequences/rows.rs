@@ -35,6 +35,17 @@ use super::{Definition, Mutation};
 const EPOCH: u8 = 1;
 const FENCE: u8 = 2;
 
+/// The prefix of the keys of all sequences.
+pub fn common_prefix() -> Vec<u8> {
+    [&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)[..], &[1]].concat()
+}
+
+/// The sequence whose counter has this key.
+pub fn sequence_of(counter_key: &[u8]) -> Option<Oid> {
+    let oid = Oid::from_be_bytes(*counter_key.last_chunk()?);
+    (key(oid)[..] == *counter_key).then_some(oid)
+}
+
 /// The key of a sequence's counter.
 pub fn key(sequence: Oid) -> Bytes {
     let number = (u64::from(sequence) ^ (1 << 63)).to_be_bytes();
@@ -111,7 +122,7 @@ impl Stored {
 
     /// The writes of a reservation. They leave out the unchanged epoch, for whose pending writes
     /// every `nextval` waits.
-    pub(super) fn reservation(&self, sequence: Oid) -> Vec<Write> {
+    pub fn reservation(&self, sequence: Oid) -> Vec<Write> {
         let (mut writes, epoch) = (self.update(sequence), suffixed(sequence, EPOCH));
         writes.retain(|write| write.key != epoch);
         writes

@@ -89,8 +89,8 @@ async fn failover_keeps_a_prefix_of_commits_and_exports_the_lost_ones() {
         assert_eq!(failure(&connect(standby).await, "delete from log").await, "25006");
     }
     ahead.kill();
-    // The new primary has reused the sequence values and OIDs that the old primary had reserved.
-    // After switching back, the old primary must not use its stale reservations.
+    // After switching back, the old primary must not use the sequence values and OIDs that it had
+    // reserved before the failover.
     global::switchover(&old);
     run(&old, "insert into log select generate_series(2000, 2200); create table third (c int)")
         .await;

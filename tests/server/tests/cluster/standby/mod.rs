@@ -2,6 +2,7 @@
 
 mod copies;
 mod failover;
+mod lost_ids;
 mod psql;
 mod removal;
 mod replay;

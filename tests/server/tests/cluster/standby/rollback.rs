@@ -1,10 +1,10 @@
 //! Tests how a standby behaves after its primary's data directory is rolled back to a disk
 //! snapshot.
 
-use tests::Server;
 use tests::global::{self, converge, try_rows};
 use tests::rollback::{raise_ceilings, roll_back, snapshot};
-use tests::wait::poll_async;
+use tests::wait::{poll, poll_async};
+use tests::{Server, wal};
 
 use super::{catch_up, run, small};
 
@@ -66,20 +66,64 @@ async fn diverged_standby_keeps_its_rows_after_journal_trimming() {
     global::wait_status(&standby, has_diverged);
     standby.kill();
 
+    trim_journals(&mut primary).await;
+    standby.restart();
+    global::wait_status(&standby, has_diverged);
+    assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["2"]);
+}
+
+/// Writes to the table `churn` until the primary has trimmed what its journals have now.
+async fn trim_journals(primary: &mut Server) {
+    let segments = wal::segments(primary);
     let rewrite = "insert into churn values (1, repeat('c', 1000000) || random()) on conflict (id) do update set v = excluded.v";
     // Restart the primary halfway through the writes. Each start begins a new, small WAL segment,
     // so the test can exceed the journal's retention limit without filling a large segment.
     for round in 0..20 {
-        run(&primary, rewrite).await;
+        run(primary, rewrite).await;
         if round == 10 {
             primary.stop();
             primary.restart();
         }
     }
-    let second_segment = primary.data_directory().join("journal/0000000000000002.log");
-    tests::wait::poll(global::LIMIT, || (!second_segment.exists()).then_some(()))
+    poll(global::LIMIT, || segments.iter().all(|path| !path.exists()).then_some(()))
         .expect("the journal is trimmed");
+}
+
+/// Keeps the standby away for longer than the primary keeps its journals and its outcomes.
+async fn stay_away(primary: &mut Server) {
+    let since = try_rows(primary, "select now()").await.expect("it answers").remove(0);
+    trim_journals(primary).await;
+    let is_over = format!("select 1 where now() > timestamptz '{since}' + interval '3 s'");
+    let over = poll_async(global::LIMIT, || async { try_rows(primary, &is_over).await?.pop() });
+    over.await.expect("time passes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_that_was_down_for_days_seeds_again_only_if_the_primary_has_its_commits() {
+    // A day takes two seconds.
+    let options = ["--max-journal-retention=1MiB", "--shorten-timers=43200", "--log-level=info"];
+    let mut primary = Server::start(small().with(&options));
+    run(&primary, "create table churn (id int primary key, v text)").await;
+    let mut standby = global::standby(&primary, small());
+    catch_up(&primary, &standby).await;
+    let ended_streams = |primary: &Server| primary.log().matches("a standby has ended").count();
+    let before = ended_streams(&primary);
+    standby.kill();
+    poll(global::LIMIT, || (ended_streams(&primary) > before).then_some(())).expect("it notices");
+    stay_away(&mut primary).await;
+    standby.spawn();
+    catch_up(&primary, &standby).await;
+    assert!(standby.log().contains("cannot continue from its checkpoint"), "{}", standby.log());
+
+    let saved = snapshot(&primary);
+    catch_up(&primary, &standby).await;
+    standby.kill();
+    roll_back(&mut primary, &saved);
+    primary.restart();
+    stay_away(&mut primary).await;
     standby.restart();
-    global::wait_status(&standby, has_diverged);
-    assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["2"]);
+    global::wait_status(&standby, |status| status["error"].to_string().contains("have diverged"));
+    assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["3"]);
+    assert_eq!(global::run(&standby, &["rejoin", "--allow-data-loss"]).0, 0);
+    assert_eq!(converge(&primary, &standby, COUNT).await, ["2"]);
 }

@@ -1,0 +1,140 @@
+//! A failover skips the ids that the lost commits may have used.
+//!
+//! Checks: Q1
+
+use std::collections::BTreeSet;
+
+use tests::connect::{connect, rows};
+use tests::global::{self, converge, try_rows};
+use tests::wait::{poll, poll_async};
+use tests::{Server, command, forming};
+
+use super::{catch_up, run, small};
+
+/// Each table's ids have another limit.
+const TABLES: [(&str, &str); 14] = [
+    ("big", "(id bigserial primary key)"),
+    ("tiny", "(id smallserial primary key)"),
+    ("falling", "(id int generated always as identity (increment -70) primary key)"),
+    ("striding", "(id bigint generated always as identity (increment 1000000000) primary key)"),
+    ("cached", "(id bigint generated always as identity (cache 1000000) primary key)"),
+    ("cycling", "(id int generated always as identity (maxvalue 9000 cycle) primary key)"),
+    ("narrow", "(id smallint default nextval('narrow_s') primary key)"),
+    ("digits", "(id numeric(4) default nextval('digits_s') primary key)"),
+    ("padded", "(id text default 'N' || lpad(nextval('padded_s')::text, 4, '0') primary key)"),
+    ("scaled", "(id int default nextval('scaled_s') * 100000 + 7 primary key)"),
+    ("checked", "(id bigserial primary key check (id between 1 and 9000))"),
+    ("typed", "(id code primary key)"),
+    ("parent", "(id bigserial primary key)"),
+    ("parted", "(id bigserial primary key) partition by range (id)"),
+];
+
+/// Inserts 100 rows into each table, creates a large object and a type, and returns their ids.
+async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
+    let client = connect(server).await;
+    let mut ids = BTreeSet::new();
+    let values = vec!["(default)"; 100].join(",");
+    for (table, _) in TABLES {
+        let insert = format!("insert into {table} values {values} returning '{table} ' || id");
+        ids.extend(rows(&client, &insert).await);
+    }
+    rows(&client, "insert into child select max(id) from parent").await;
+    ids.extend(rows(&client, "select 'large object ' || lo_create(0)").await);
+    ids.extend(rows(&client, "select 'transaction ' || pg_current_xact_id()").await);
+    run(server, &format!("create type e{round} as enum ()")).await;
+    ids.extend(rows(&client, &format!("select 'type ' || 'e{round}'::regtype::oid")).await);
+    ids
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
+    let mut old = Server::start(small());
+    let sequences = ["narrow_s", "digits_s", "padded_s", "scaled_s", "typed_s"];
+    let mut schema = Vec::from_iter(sequences.map(|name| format!("create sequence {name}")));
+    schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
+    schema.extend(TABLES.map(|(table, columns)| format!("create table {table} {columns}")));
+    run(&old, &schema.join(";")).await;
+    run(
+        &old,
+        "create table child (id smallint references parent);
+         create table low partition of parted for values from (1) to (50);
+         create table high partition of parted for values from (50) to (9000);
+         insert into big default values",
+    )
+    .await;
+    let mut new = global::standby(&old, small());
+    new.kill();
+    let lost = use_ids(&old, 0).await;
+    old.kill();
+    new.restart();
+
+    let planned = global::run(&new, &["failover", "--dry-run"]).1;
+    let report = global::failover(&new);
+    let skipped = &report["skipped_ids"];
+    assert!(skipped["sequences"] == 14 && skipped["limited"].as_u64() >= Some(12), "{report}");
+    assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
+    assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
+    let issued = use_ids(&new, 1).await;
+    assert_eq!(Vec::from_iter(lost.intersection(&issued)), [""; 0]);
+    assert_eq!(issued.len(), lost.len());
+    let client = connect(&new).await;
+    let is_small = "select (select max(id) from big) < 2^31, max(id) < 2^53 from striding";
+    assert_eq!(rows(&client, is_small).await, ["t|t"]);
+    let events = "select count(*) from sys.events where description like 'after a failover, %'";
+    assert_eq!(rows(&client, events).await, ["1"]);
+    command::assert_intact(&new);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switchover_and_failover_with_0_skip_nothing() {
+    let first = Server::start(small());
+    run(&first, "create sequence s").await;
+    let second = global::standby(&first, small());
+    assert!(global::switchover(&second)["skipped_ids"].is_null());
+    catch_up(&second, &first).await;
+    let (_, report) =
+        global::run(&first, &["failover", "--allow-data-loss", "--skip-sequences", "0"]);
+    assert!(report["outcome"] == "done" && report["skipped_ids"].is_null(), "{report}");
+    assert_eq!(rows(&connect(&first).await, "select nextval('s')").await, ["1"]);
+}
+
+/// Tiny thresholds make the skip take many commits. The node that promotes the cluster is killed as
+/// soon as it has done so, while a client on another node asks for a value of the last sequence.
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_skip_advances_every_sequence_once_before_it_is_used() {
+    let mut old = Server::start(small());
+    let create = (0..300).map(|number| format!("create sequence s{number};"));
+    run(&old, &String::from_iter(create)).await;
+    run(&old, "create database other").await;
+    let in_other = async |server: &Server, sql: &str| {
+        let mut config = tests::connect::config(server);
+        config.dbname("other");
+        rows(&tests::connect::connect_as(server, &config).await.expect("connected"), sql).await
+    };
+    in_other(&old, "create sequence s").await;
+    let tiny = || small().with(&["--tiny-thresholds", "1"]);
+    let mut new = global::standby(&old, tiny());
+    let second = forming::join(&new, vec![tiny()]).remove(0);
+    converge(&old, &second, "select count(*) from pg_sequences").await;
+    old.kill();
+
+    let directory = new.data_directory();
+    let interrupt = std::thread::spawn(move || {
+        let failover = ["cluster", "failover", "--allow-data-loss", "--skip-sequences", "500"];
+        let running = std::thread::spawn(move || command::run(&directory, &failover));
+        poll(global::LIMIT, || (global::status(&new)["role"] == "primary").then_some(()))
+            .expect("the standby is promoted");
+        new.kill();
+        running.join().expect("no panic");
+        new.restart();
+        new
+    });
+    let drawn = poll_async(global::LIMIT, || try_rows(&second, "select nextval('s299')")).await;
+    let new = interrupt.join().expect("no panic");
+    // A reservation whose outcome was unknown leaves a gap.
+    let drawn: u32 = drawn.expect("the sequence gives a value")[0].parse().expect("a number");
+    assert!((501..1_000).contains(&drawn), "{drawn}");
+    let others = "select distinct last_value from pg_sequences where sequencename <> 's299'";
+    assert_eq!(rows(&connect(&second).await, others).await, ["500"]);
+    assert_eq!(in_other(&new, "select nextval('s')").await, ["501"]);
+}

@@ -1,0 +1,172 @@
+//! How far one sequence advances after a [loss of commits](crate::lost_ids). No I/O.
+//!
+//! A sequence's *room* is the number of values that are left before its limit, or before the first
+//! value that one of its columns would refuse. A skip never wraps around, and always leaves room:
+//!
+//! | part of the skip | takes at most |
+//! | --- | --- |
+//! | up to a position that the lost commits are known to have reached | 15/16 of the room |
+//! | a number that the operator has chosen | the same, together with that part |
+//! | an estimate | 1/16 of the remaining room, and 1/16 of the way to 2^31 and to 2^53 |
+
+use super::Definition;
+use super::counter::{Counter, reserve};
+use crate::lost_ids::Skip;
+
+/// An estimate takes at most the room divided by this. Any skip leaves as much.
+const SHARE_DIVISOR: i128 = 16;
+/// Applications keep ids in `int` variables and in JavaScript numbers, which no catalog shows.
+const CLIENT_LIMITS: [i128; 2] = [1 << 31, 1 << 53];
+/// A sequence that is about to pass one of [`CLIENT_LIMITS`] by itself must still skip. It may
+/// always advance by this distance, and by [`LEAST_VALUES`].
+const LEAST_DISTANCE: i128 = 1_000_000;
+const LEAST_VALUES: i128 = 1_000;
+/// A sequence beyond the range of `int` may be very busy, so its estimate is multiplied by this.
+const LARGE_FACTOR: i128 = 100;
+/// How many blocks of a sequence's `CACHE` the lost commits are assumed to have reserved.
+const CACHED_BLOCKS: i128 = 64;
+
+/// The effect of a skip on one sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Advance {
+    /// `None` if the sequence has no room for any skip.
+    pub counter: Option<Counter>,
+    pub values: u64,
+    pub is_limited: bool,
+}
+
+/// Computes the skip of a sequence. `reached` is a position that it had in the lost commits.
+/// `refused` lists values at which its columns begin to refuse ids, in either direction.
+pub fn advance(
+    counter: Counter,
+    definition: &Definition,
+    refused: &[i128],
+    reached: Option<i64>,
+    skip: Skip,
+) -> Advance {
+    let definition = &Definition { cycle: false, ..*definition };
+    let Some((first, ..)) = reserve(counter, definition, 1) else {
+        return Advance { counter: None, values: 0, is_limited: true };
+    };
+    // Mirror a descending sequence, so that all positions rise.
+    let sign = i128::from(definition.increment.signum());
+    let step = i128::from(definition.increment).abs();
+    let start = sign * i128::from(first);
+    let values_before = |from: i128, end: i128| (end - from + step - 1) / step;
+
+    let last = if sign > 0 { definition.maximum } else { definition.minimum };
+    let ends = refused.iter().map(|value| sign * value).filter(|end| *end > start);
+    let room = values_before(start, ends.fold(sign * i128::from(last) + 1, i128::min));
+    let usable = room * (SHARE_DIVISOR - 1) / SHARE_DIVISOR;
+
+    let known = reached.map_or(0, |end| values_before(start, sign * i128::from(end)).max(0));
+    let taken = known.min(usable);
+    let mut wanted = i128::from(skip.values);
+    let mut allowed = usable - taken;
+    if skip.is_estimate {
+        let position = start + taken * step;
+        if position >= CLIENT_LIMITS[0] {
+            wanted *= LARGE_FACTOR;
+        }
+        wanted += i128::from(definition.cache - 1) * CACHED_BLOCKS;
+        let least = (LEAST_DISTANCE / step).max(LEAST_VALUES);
+        let limits = CLIENT_LIMITS.into_iter().filter(|limit| *limit > position);
+        let shares = limits.map(|limit| least.max(values_before(position, limit) / SHARE_DIVISOR));
+        allowed = shares.fold((room - taken) / SHARE_DIVISOR, i128::min);
+    }
+    let total = taken + wanted.min(allowed);
+    let count = i64::try_from(total).unwrap_or(i64::MAX);
+    let reserved = if count > 0 { reserve(counter, definition, count) } else { None };
+    Advance {
+        counter: reserved.map(|(.., after)| after),
+        values: count.unsigned_abs(),
+        is_limited: total < known + wanted,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lost_ids::Cause;
+
+    const ESTIMATE: Skip =
+        Skip { id: 0, cause: Cause::Failover, values: 10_000_000, is_estimate: true };
+
+    fn definition(increment: i64, minimum: i64, maximum: i64) -> Definition {
+        let start = if increment > 0 { minimum } else { maximum };
+        Definition { start, increment, minimum, maximum, cache: 1, ..Definition::default() }
+    }
+
+    fn next(counter: Counter, definition: &Definition) -> i64 {
+        reserve(counter, definition, 1).expect("the sequence is not exhausted").0
+    }
+
+    /// The next value after the skip of an unused sequence, and whether the skip was limited.
+    fn after(of: Definition, refused: &[i128], reached: Option<i64>, skip: Skip) -> (i64, bool) {
+        let advance = advance(Counter::new(&of), &of, refused, reached, skip);
+        (next(advance.counter.unwrap_or(Counter::new(&of)), &of), advance.is_limited)
+    }
+
+    #[test]
+    fn estimate_takes_a_sixteenth_of_the_room_at_most() {
+        let plain = |definition| after(definition, &[], None, ESTIMATE);
+        assert_eq!(plain(definition(1, 1, i64::MAX)), (10_000_001, false));
+        assert_eq!(plain(definition(-2, i64::MIN, -1)), (-20_000_001, false));
+        assert_eq!(plain(definition(1, 1, 32_767)), (2_048, true));
+        assert_eq!(plain(definition(1, 1, 15)), (1, true));
+        assert_eq!(plain(definition(1, 1 << 40, i64::MAX)), ((1 << 40) + 1_000_000_000, false));
+        assert_eq!(plain(Definition { cycle: true, ..definition(1, 1, 160) }), (11, true));
+        let cached = Definition { cache: 1_000_001, ..definition(1, 1, i64::MAX) };
+        assert_eq!(plain(cached), (74_000_001, false));
+        let refused = [-5, 1, 1_601, 1 << 31];
+        assert_eq!(after(definition(1, 1, i64::MAX), &refused, None, ESTIMATE), (101, true));
+    }
+
+    #[test]
+    fn known_position_and_chosen_number_may_take_most_of_the_room() {
+        let small = definition(1, 1, 1_600);
+        let chosen = |values| Skip { values, is_estimate: false, ..ESTIMATE };
+        assert_eq!(after(small, &[], Some(801), ESTIMATE), (851, true));
+        assert_eq!(after(small, &[], Some(801), chosen(7)), (808, false));
+        assert_eq!(after(small, &[], Some(-4), chosen(7)), (8, false));
+        assert_eq!(after(small, &[], Some(i64::MAX), chosen(7)), (1_501, true));
+        assert_eq!(after(small, &[], None, chosen(9_999)), (1_501, true));
+    }
+
+    #[test]
+    fn many_skips_stay_below_the_limits_of_clients() {
+        let huge = Skip { values: u64::MAX, ..ESTIMATE };
+        for (start, limit) in [(1, 1 << 31), (1 << 31, 1 << 53)] {
+            let definition = definition(1, start, i64::MAX);
+            let mut counter = Counter::new(&definition);
+            for _ in 0..80 {
+                counter = advance(counter, &definition, &[], None, huge).counter.expect("room");
+            }
+            assert!(next(counter, &definition) < limit);
+        }
+        let near = definition(1, (1 << 31) - 5, i64::MAX);
+        assert_eq!(after(near, &[], None, ESTIMATE), ((1 << 31) + 999_995, true));
+    }
+
+    #[test]
+    fn skips_never_exhaust_a_sequence_or_move_it_back() {
+        let increments = [1, -1, 7, -1_000_003, i64::MAX, i64::MIN];
+        let ranges = [(1, 2), (-32_768, 32_767), (i64::MIN, i64::MAX), (i64::MAX - 99, i64::MAX)];
+        for (increment, (minimum, maximum)) in
+            increments.into_iter().flat_map(|increment| ranges.map(|range| (increment, range)))
+        {
+            for reached in [None, Some(i64::MIN), Some(i64::MAX)] {
+                let definition = definition(increment, minimum, maximum);
+                let mut counter = Counter::new(&definition);
+                for round in 0..300 {
+                    let skip = Skip { values: u64::MAX, is_estimate: round % 50 < 49, ..ESTIMATE };
+                    let before = i128::from(next(counter, &definition));
+                    let advance = advance(counter, &definition, &[], reached, skip);
+                    counter = advance.counter.unwrap_or(counter);
+                    let moved = i128::from(next(counter, &definition)) - before;
+                    assert_eq!(moved, i128::from(advance.values) * i128::from(increment));
+                }
+            }
+        }
+    }
+}
