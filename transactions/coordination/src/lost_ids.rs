@@ -175,11 +175,13 @@ fn key() -> Bytes {
 }
 
 impl Progress {
+    /// A damaged row counts as absent, so that it stops neither a failover nor the intact sequences.
     pub fn read(storage: &dyn ReadStorage, tau: Timestamp) -> SqlResult<Option<Progress>> {
-        let corrupt =
-            |_| SqlError::new(sqlstate::DATA_CORRUPTED, "the record of skipped ids is corrupt");
-        let row = storage.get(&key(), tau).map_err(errors::from_read)?;
-        row.map(|row| postcard::from_bytes(&row).map_err(corrupt)).transpose()
+        match storage.get(&key(), tau).map_err(errors::from_read) {
+            Ok(row) => Ok(row.and_then(|row| postcard::from_bytes(&row).ok())),
+            Err(error) if error.sqlstate() == sqlstate::DATA_CORRUPTED => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     pub fn is_unfinished(&self) -> bool {

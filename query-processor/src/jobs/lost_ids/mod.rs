@@ -22,7 +22,7 @@ use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
 use protocol::transaction::Write;
 use protocol::{Feature, Timestamp};
-use types::{Oid, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
 use crate::services::events::{Event, Log};
@@ -192,7 +192,9 @@ fn next_batch(
     tau: Timestamp,
 ) -> SqlResult<(Vec<Write>, Progress)> {
     let storage = &*services.storage;
-    let mut progress = Progress::read(storage, tau)?.expect("the row is never deleted");
+    // The row is gone if it is damaged, or if this cluster was replaced and is seeding.
+    let gone = || SqlError::new(sqlstate::DATA_CORRUPTED, "the request to skip ids is gone");
+    let mut progress = Progress::read(storage, tau)?.ok_or_else(gone)?;
     let Some(next) = progress.next else { return Ok((vec![progress.write()], progress)) };
     let left = &sequences[sequences.partition_point(|sequence| sequence.oid < next)..];
     let (batch, later) = left.split_at(left.len().min(BATCH.get()));
