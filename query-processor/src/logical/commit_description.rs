@@ -50,6 +50,7 @@ use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
 use crate::services::Services;
+use crate::services::sequences::rows::sequence_of;
 use crate::services::sequences::{Counter, counter, definition_of};
 
 /// The description of a transaction with many changes is split into several JSON lines. Each has at
@@ -164,12 +165,6 @@ fn xid_of(commit: &DecidedTransaction) -> Option<String> {
         let id = Xid(i64::from_be_bytes(*write.key.last_chunk()?));
         (records::key(id) == write.key).then(|| id.0.to_string())
     })
-}
-
-/// Returns the OID of a sequence if `key` is the key of that sequence's counter.
-fn sequence_of(key: &[u8]) -> Option<Oid> {
-    let oid = Oid::from_be_bytes(*key.last_chunk()?);
-    (crate::services::sequences::rows::key(oid)[..] == *key).then_some(oid)
 }
 
 /// The SQL and JSON output for one transaction.
