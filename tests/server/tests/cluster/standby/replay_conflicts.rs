@@ -207,6 +207,13 @@ async fn replay_random_writes(timing: Timing) {
         assert_eq!(output.error.is_some(), !set_aside.is_empty(), "{output:#?}");
     }
     assert!((1..LOST_COMMITS).contains(&set_aside.len()), "both outcomes occur");
+
+    // No order id was given out twice, before or after the replay.
+    let next = rows(&client, "insert into orders default values returning id").await;
+    let keys = lost.iter().flat_map(|(writes, _)| writes.keys()).chain(&newer);
+    let mut ids: BTreeSet<i32> = keys.filter(|key| key.0 == "orders").map(|key| key.1).collect();
+    ids.insert(next[0].parse().expect("a number"));
+    assert_eq!(ids.len(), LOST_COMMITS + NEWER_COMMITS + 1, "{ids:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
