@@ -12,8 +12,9 @@ use exit::files::write_private;
 use exit::{Code, Exit, from_io};
 use gateway::HbaRules;
 use gateway::hba::{parse, parse_maps, split_own_rules};
-use node_inventory::data_directory_of;
 use node_inventory::rules::{invalid, read_limited};
+use node_inventory::{Unchanged, data_directory_of};
+use parking_lot::Mutex;
 
 use super::state::{State, key_file_name, key_files, uses_maps};
 use super::views::Shown;
@@ -27,6 +28,8 @@ pub(super) struct RuleFiles {
     folder: PathBuf,
     /// `--hba-file` was given, so the file must exist.
     is_named: bool,
+    /// Why the files could not be loaded now.
+    error: Mutex<Unchanged<Option<String>>>,
 }
 
 /// The files' texts, which are valid.
@@ -70,7 +73,14 @@ impl RuleFiles {
         let mut folder = std::path::absolute(&rules).map_err(|e| from_io(&rules, "find", &e))?;
         folder.pop();
         let maps = rules.with_file_name(MAPS_FILE);
-        Ok(RuleFiles { data_dir: options.data_dir.clone(), rules, maps, folder, is_named })
+        Ok(RuleFiles {
+            data_dir: options.data_dir.clone(),
+            rules,
+            maps,
+            folder,
+            is_named,
+            error: Mutex::default(),
+        })
     }
 
     /// At a reload, a file that has gone or has no rule is an error, because it may be half written.
@@ -153,7 +163,7 @@ impl RuleFiles {
     /// Loads a key file, and returns its text in force.
     pub fn key_file(&self, state: &mut State, path: &Path) -> io::Result<String> {
         // The verifier may still ask for a file of the previous rules.
-        if !key_files(&state.copy.record).contains(path) {
+        if !state.key_files.contains(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let loaded = self.load_key_file(state, path, false);
@@ -214,9 +224,9 @@ impl RuleFiles {
                 found.push((name.to_owned(), name.to_owned(), shown, split(name, &text).1, remedy));
             }
         }
-        for path in key_files(&state.copy.record) {
-            let (name, place) = (key_file_name(&path), self.place_of(&path));
-            match read_key_file(&self.folder.join(&path)) {
+        for path in &state.key_files {
+            let (name, place) = (key_file_name(path), self.place_of(path));
+            match read_key_file(&self.folder.join(path)) {
                 Ok(Some(text)) => {
                     let remedy = "Delete it, or copy the current one over it".to_owned();
                     found.push((name, place.clone(), place, text, remedy));
@@ -237,8 +247,10 @@ impl RuleFiles {
                 ));
             }
         }
+        let files = [self.rules.clone(), self.maps.clone()];
+        let error = || self.read(state, false).err().map(|exit| exit.message);
         if (self.rules.is_file() || !self.rules.exists())
-            && let Err(Exit { message, .. }) = self.read(state, false)
+            && let Some(message) = self.error.lock().get(&files, error)
         {
             warnings.push(format!(
                 "The node cannot start again with its access rules ({message}). Correct that."

@@ -29,6 +29,8 @@ pub(super) struct State {
     pub saved: NodeCopy,
     /// The rules at the top of the node's file that apply to this node alone, before all others.
     pub own_rules: String,
+    /// The paths of the key files of the enforced rules.
+    pub key_files: BTreeSet<PathBuf>,
     role: Role,
     /// The rules belong to the cluster. Before cluster version 7, each node has its own.
     is_shared: bool,
@@ -118,6 +120,7 @@ impl State {
             copy,
             saved,
             own_rules: String::new(),
+            key_files: BTreeSet::new(),
             role: identity.role,
             is_shared,
             stored: None,
@@ -149,6 +152,7 @@ impl State {
     }
 
     pub fn mark_enforced(&mut self) {
+        self.key_files = key_files(&self.copy.record);
         self.enforced = Some((self.copy.record.clone(), self.own_rules.clone()));
     }
 
