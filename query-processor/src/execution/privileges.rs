@@ -3,6 +3,7 @@
 pub(crate) mod run_as_owner;
 pub(crate) mod superseded;
 pub(crate) mod table_owner;
+pub(crate) mod then_and_now;
 
 use catalog::privileges::has_column_privilege;
 use catalog::{Catalog, IndexColumn, IndexKey, Relation};
@@ -34,7 +35,7 @@ pub fn check(statement: &Statement, environment: &StatementEnvironment) -> SqlRe
     let (catalog, role) = (&environment.catalog, environment.role.oid());
     for used in &statement.relations {
         check_relation(used, catalog, used.check_as.unwrap_or(role))?;
-        check_policies(used, catalog, role)?;
+        check_policies(used, environment)?;
         if used.relation.marks.unpopulated && used.access == Access::Select {
             return Err(SqlError::new(
                 sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -75,20 +76,18 @@ pub fn may_read_key(catalog: &Catalog, role: Oid, table: &Relation, key: &[u8]) 
 /// Fails if row-level security applies and the table's policies changed after the snapshot. The
 /// statement uses the table's definition as of the snapshot, and the newer policies might not match
 /// that definition.
-fn check_policies(used: &RelationUse, catalog: &Catalog, role: Oid) -> SqlResult<()> {
-    let role = used.check_as.unwrap_or(role);
+fn check_policies(used: &RelationUse, environment: &StatementEnvironment) -> SqlResult<()> {
+    let catalog = &environment.catalog;
+    let role = used.check_as.unwrap_or(environment.role.oid());
     if !catalog.has_changed_policies(used.relation.oid)
         || catalog::row_security::enforced(catalog, &used.relation, role).is_none()
     {
         return Ok(());
     }
-    if !catalog.is_past() {
-        return Err(superseded::changed_since_snapshot(&used.relation.name));
-    }
-    Err(SqlError::new(
-        sqlstate::INSUFFICIENT_PRIVILEGE,
-        format!("policies of table \"{}\" have changed since that time", used.relation.name),
-    ))
+    Err(match environment.transaction.is_historical() {
+        true => then_and_now::filtered_rows(&used.relation),
+        false => superseded::changed_since_snapshot(&used.relation.name),
+    })
 }
 
 /// Checks that `role` has the privilege for this use of a relation. The caller chooses `role`,

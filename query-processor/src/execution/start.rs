@@ -11,6 +11,7 @@ use types::{Datum, SqlResult};
 
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
+use crate::execution::privileges::then_and_now;
 use crate::execution::transaction_modes::check_read_only;
 
 /// Who has written the statement of a plan.
@@ -25,8 +26,8 @@ pub enum Author {
 #[derive(Clone)]
 pub struct Started(Arc<Statement>);
 
-/// Checks the plan against the transaction's access mode and open cursors, audits it, and records its
-/// views and partitioned tables for the checks at COMMIT.
+/// Checks the plan against the transaction's access mode, snapshot and open cursors, audits it, and
+/// records its views and partitioned tables for the checks at COMMIT.
 pub fn start(
     environment: &StatementEnvironment,
     plan: Arc<Statement>,
@@ -36,6 +37,7 @@ pub fn start(
         check_read_only(&plan)?;
     }
     environment.transaction.state.writing_cursors.check(&plan, &environment.catalog)?;
+    then_and_now::check_plan(environment, &plan)?;
     if author == Author::User {
         audited(environment, |auditor| auditor.plan(&environment.catalog, &plan))?;
     }

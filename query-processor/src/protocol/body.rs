@@ -36,13 +36,9 @@ impl Body {
         self.string_as(|text| text.into_owned())
     }
 
-    /// Reads the client's SQL. Its string literals are rewritten if `standard_conforming_strings` is
-    /// off, which `has_backslash_escapes` says.
-    pub fn sql(&mut self, has_backslash_escapes: bool) -> SqlResult<Arc<str>> {
-        self.string_as(|text| match has_backslash_escapes {
-            true => syntax::legacy_strings::to_escape_strings(&text).into(),
-            false => text.into(),
-        })
+    /// Reads the client's SQL.
+    pub fn sql(&mut self) -> SqlResult<Arc<str>> {
+        self.string_as(|text| text.into())
     }
 
     fn string_as<T>(&mut self, convert: impl FnOnce(Cow<'_, str>) -> T) -> SqlResult<T> {

@@ -326,8 +326,7 @@ async fn handle_message(session: &mut Session, frame: Frame) -> SqlResult<Next> 
     let mut body = Body::new(frame.body, session.client.charset());
     match frame.kind {
         b'Q' => {
-            let text = body.sql(session.client.settings().backslash_escapes);
-            let text = text.and_then(|text| body.end().map(|()| text));
+            let text = body.sql().and_then(|text| body.end().map(|()| text));
             match text {
                 Ok(text) => Box::pin(query_message(session, text)).await,
                 Err(error) => {

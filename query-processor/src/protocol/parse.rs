@@ -3,9 +3,11 @@
 //! An unnamed statement becomes an instance of a template. A named one keeps its literals and the
 //! numbers of its parameters, because SQL commands such as EXPLAIN EXECUTE can use it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use pgwire::messages::extendedquery::ParseComplete;
+use planner::string_settings::StringSettings;
 use syntax::parameterize::parameterize;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -24,15 +26,33 @@ use crate::wire;
 
 pub async fn parse_message(session: &mut Session, mut body: Body) -> SqlResult<()> {
     let name = body.string()?;
-    let text = body.sql(session.client.settings().backslash_escapes)?;
+    let written = body.sql()?;
     let count = body.count()?;
     let mut types = Vec::with_capacity(count);
     for _ in 0..count {
         types.push(types::oid::from_stored(body.i32()? as Oid));
     }
     body.end()?;
-    let result = parse_statement(session, name, &text, types).await;
+    if name.is_empty() {
+        session.prepared.remove("");
+    }
+    let (result, text) = match with_standard_literals(session, &written) {
+        Ok(text) => (parse_statement(session, name, &text, types).await, text),
+        Err(error) => (Err(error), written),
+    };
     session.extended_query.locate_error(result, &text)
+}
+
+/// Applies the session's settings for string literals to the client's SQL.
+pub(super) fn with_standard_literals(session: &Session, text: &Arc<str>) -> SqlResult<Arc<str>> {
+    if !text.contains('\\') {
+        return Ok(Arc::clone(text));
+    }
+    let strings = session.cell.with_settings(|all| StringSettings::read(|name| all.get(name)));
+    crate::errors::guarded(|| match strings.apply(text)? {
+        Cow::Borrowed(_) => Ok(Arc::clone(text)),
+        Cow::Owned(rewritten) => Ok(rewritten.into()),
+    })
 }
 
 async fn parse_statement(
@@ -41,9 +61,6 @@ async fn parse_statement(
     text: &Arc<str>,
     types: Vec<Oid>,
 ) -> SqlResult<()> {
-    if name.is_empty() {
-        session.prepared.remove("");
-    }
     let shared = match name.is_empty() {
         true => from_template(session, text, &types).await?,
         false => from_shared_text(session, text, &types).await?,

@@ -14,6 +14,7 @@ use crate::execution::prepared::parsing::parse_single;
 use crate::execution::prepared::{self, Prepared};
 use crate::logical::sender;
 use crate::protocol::extended_query::start_bound_queries;
+use crate::protocol::parse::with_standard_literals;
 use crate::session::Session;
 use crate::session::admission::count_transaction;
 use crate::session::commit::finish_implicit;
@@ -35,6 +36,13 @@ use crate::wire::{self, Format};
 pub async fn query_message(session: &mut Session, text: Arc<str>) {
     session.portals.remove("");
     session.prepared.remove("");
+    let text = match with_standard_literals(session, &text) {
+        Ok(standard) => standard,
+        Err(error) => {
+            session.statement_failed();
+            return send_error(session, &error, &text);
+        }
+    };
     if session.is_replication() && Box::pin(sender::run_command(session, &text)).await {
         return;
     }

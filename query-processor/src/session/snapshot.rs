@@ -143,7 +143,7 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
                 ..services.config.limits
             },
         )
-        .with_past_snapshot(age != Age::Now)
+        .with_age(age)
         .with_uncertain_reads(reads)
         .with_cluster_version(cluster_version)
         .with_concurrency(concurrency),

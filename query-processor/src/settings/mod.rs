@@ -87,8 +87,6 @@ pub struct ConnectionSettings {
     pub charset: Charset,
     pub keepalive: Keepalive,
     pub logging: LogSettings,
-    /// `standard_conforming_strings` is off.
-    pub backslash_escapes: bool,
     pub exit_on_error: bool,
 }
 
@@ -608,7 +606,6 @@ impl Settings {
                 user_timeout_millis: number("tcp_user_timeout"),
             },
             logging: LogSettings::read(self),
-            backslash_escapes: !self.is_on("standard_conforming_strings"),
             exit_on_error: self.is_on("exit_on_error"),
         }
     }

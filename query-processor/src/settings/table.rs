@@ -53,7 +53,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("autovacuum_vacuum_threshold", Kind::Integer { minimum: 0, maximum: 2147483647 }, Context::Sighup, Effect::ReadOnly, "", "50", "Autovacuum"),
     setting("autovacuum_work_mem", Kind::Integer { minimum: -1, maximum: 2147483647 }, Context::Sighup, Effect::ReadOnly, "kB", "-1", "Resource Usage / Memory"),
     setting("backend_flush_after", Kind::Integer { minimum: 0, maximum: 256 }, Context::User, Effect::Ignored, "8kB", "0", "Resource Usage / Asynchronous Behavior"),
-    setting("backslash_quote", Kind::Enum(&["safe_encoding", "on", "off"]), Context::User, Effect::Ignored, "", "safe_encoding", "Version and Platform Compatibility / Previous PostgreSQL Versions"),
+    setting("backslash_quote", Kind::Enum(&["safe_encoding", "on", "off"]), Context::User, Effect::Applied, "", "safe_encoding", "Version and Platform Compatibility / Previous PostgreSQL Versions"),
     setting("backtrace_functions", Kind::Text, Context::Superuser, Effect::Ignored, "", "", "Developer Options"),
     setting("bgwriter_delay", Kind::Integer { minimum: 10, maximum: 10000 }, Context::Sighup, Effect::ReadOnly, "ms", "200", "Resource Usage / Background Writer"),
     setting("bgwriter_flush_after", Kind::Integer { minimum: 0, maximum: 256 }, Context::Sighup, Effect::ReadOnly, "8kB", "64", "Resource Usage / Background Writer"),

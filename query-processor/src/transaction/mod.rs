@@ -44,6 +44,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use commit::ahead::Fresh;
 use commit::new_commit_id;
+use commit::snapshots::Age;
 use commit::uncertain_reads::UncertainReads;
 use coordination::advisory::LockHorizon;
 use executor::environment::DeferredCheck;
@@ -226,7 +227,7 @@ pub struct Transaction {
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
     is_locking: bool,
-    is_past: bool,
+    age: Age,
     /// For each written or locked key, the timestamp after which another transaction's commit
     /// counts as a conflict. Set only under READ COMMITTED.
     timestamps: Option<Box<Mutex<ReadTimestamps>>>,
@@ -260,7 +261,7 @@ impl Transaction {
             tables: TableAccess::default(),
             locks: HeldLocks::default(),
             is_locking: false,
-            is_past: false,
+            age: Age::Now,
             timestamps: None,
             uncertain_reads: None,
             storage,
@@ -306,14 +307,19 @@ impl Transaction {
         self
     }
 
-    pub(crate) fn with_past_snapshot(mut self, is_past: bool) -> Transaction {
-        self.is_past = is_past;
+    pub(crate) fn with_age(mut self, age: Age) -> Transaction {
+        self.age = age;
         self
     }
 
     /// Whether the snapshot is historical, imported or stale, instead of the current one.
     pub fn is_past(&self) -> bool {
-        self.is_past
+        self.age != Age::Now
+    }
+
+    /// Whether the client has chosen the snapshot's time, with AS OF SYSTEM TIME or by importing it.
+    pub fn is_historical(&self) -> bool {
+        matches!(self.age, Age::At(_))
     }
 
     /// The id of the transaction's commit. It is generated on first use, from the cluster time

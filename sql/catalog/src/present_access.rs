@@ -1,14 +1,12 @@
-//! The catalog of a historical read: the definitions at its timestamp, with the current roles,
+//! The catalog of a read of the past: the definitions at its timestamp, with the current roles,
 //! owners, grants and policies.
 //!
-//! Every privilege check then works unchanged, also inside functions and views.
+//! Such a read needs each privilege both then and now. The checks in [`crate::privileges`] therefore
+//! also ask the catalog [at the snapshot](Catalog::at_snapshot).
 //!
-//! | since the timestamp, the object was | who has access |
-//! | --- | --- |
-//! | kept | the roles that have access now |
-//! | dropped | its owner only: a REVOKE may have preceded the DROP |
-//! | replaced, and runs with its owner's rights (view, SECURITY DEFINER) | its owner only: the current grants are for another definition |
-//! | given other policies | only roles that are exempt from row security |
+//! An object that was dropped has no current grants: a REVOKE may have preceded the DROP. Neither
+//! has a view or SECURITY DEFINER function whose text or rights have changed: the grants are for
+//! another definition. Only their owners can use them.
 //!
 //! Grants do not protect objects that are reached with another role's rights, or the functions that
 //! a policy or a view calls. So the catalog also lists the [superseded](Catalog::is_superseded)
@@ -24,7 +22,7 @@ use std::sync::Arc;
 use protocol::Timestamp;
 use types::Oid;
 
-use crate::descriptor::{Descriptor, Grant, Relation, Role, Routine};
+use crate::descriptor::{Descriptor, Grant, Relation, RelationKind, Role, Routine};
 use crate::row_security::RowSecurity;
 use crate::snapshot::{Catalog, DescriptorChange, TEMPORARY_SCHEMA};
 
@@ -38,8 +36,8 @@ pub struct PresentAccess {
     superseded: BTreeSet<Oid>,
     /// Whether the catalog is used by a historical read, such as AS OF SYSTEM TIME.
     is_past: bool,
-    /// The descriptors whose rules [`Catalog::with_access_of`] may have replaced.
-    merged: Arc<BTreeSet<Oid>>,
+    /// See [`Catalog::at_snapshot`].
+    at_snapshot: Option<Arc<Catalog>>,
     /// If this catalog belongs to an open transaction, the field holds the committed catalog from
     /// which the transaction last took its privileges. `None` if this catalog is itself a committed
     /// one.
@@ -77,6 +75,12 @@ impl Catalog {
         self.present_access.is_past
     }
 
+    /// The catalog with the access rules that held at the snapshot. `None` if no newer rules have
+    /// been applied to this one.
+    pub fn at_snapshot(&self) -> Option<&Catalog> {
+        self.present_access.at_snapshot.as_deref()
+    }
+
     /// Whether the table's row-level security policies have changed since this catalog's snapshot.
     /// If so, the current policies cannot be applied to the older table definition that this
     /// catalog holds.
@@ -92,9 +96,11 @@ impl Catalog {
 
     /// Returns this catalog's definitions combined with the roles, owners and grants of the later
     /// catalog `present`, for a historical read. It visits only the descriptors that have changed.
-    pub fn with_access_of(&self, present: &Catalog) -> Catalog {
-        let mut changed = present.changed_since_base_of(self);
-        changed.extend(self.present_access.merged.iter());
+    pub fn with_access_of(self: &Arc<Self>, present: &Catalog) -> Catalog {
+        if let Some(at_snapshot) = &self.present_access.at_snapshot {
+            return at_snapshot.with_access_of(present);
+        }
+        let changed = present.changed_since_base_of(self);
         // Remove the roles first, because a name may have moved from one role to another.
         let roles = changed.iter().filter_map(|oid| self.role(*oid));
         let mut changes: Vec<_> = roles.map(|role| DescriptorChange::Remove(role.oid)).collect();
@@ -106,7 +112,7 @@ impl Catalog {
             let merged = with_access(past.clone(), present.descriptor(past.oid()));
             changes.extend((merged != past).then_some(DescriptorChange::Put(merged)));
         }
-        let mut changed_policies = self.present_access.changed_policies.clone();
+        let mut changed_policies = BTreeSet::new();
         for table in tables_with_changed_security(self, present, &changed) {
             let past = self.row_security(table);
             changes.extend(past.map(|past| DescriptorChange::Remove(past.oid)));
@@ -126,7 +132,7 @@ impl Catalog {
         let access = &mut catalog.present_access;
         (access.version, access.changed_policies) = (present.version, changed_policies);
         access.superseded.extend(superseded(self, present, &changed));
-        (access.is_past, access.merged) = (true, Arc::new(changed));
+        (access.is_past, access.at_snapshot) = (true, Some(Arc::clone(self)));
         catalog
     }
 
@@ -138,10 +144,22 @@ impl Catalog {
             |one: &Descriptor| matches!(one, Descriptor::Role(_) | Descriptor::RowSecurity(_));
         match (self.descriptor(oid), later.descriptor(oid)) {
             (before, after) if before.iter().chain(&after).any(is_rule) => before != after,
-            (Some(before), after @ Some(_)) => with_access(before.clone(), after) != before,
+            (Some(before), Some(after)) => {
+                rights(&before) != rights(&after)
+                    || with_access(before.clone(), Some(after)) != before
+            }
             (None, _) | (_, None) => false,
         }
     }
+}
+
+/// The owner of a relation or routine, and whether it runs with its caller's rights.
+fn rights(object: &Descriptor) -> Option<(Oid, bool)> {
+    if let Descriptor::Routine(routine) = object {
+        return Some((routine.owner, !routine.security_definer));
+    }
+    let Descriptor::Relation(relation) = object else { return None };
+    Some((relation.owner, relation.view.as_ref().is_some_and(|view| view.security_invoker)))
 }
 
 /// The tables of both catalogs whose row security may differ, or whose policies call a changed routine.
@@ -246,7 +264,12 @@ fn with_access(mut past: Descriptor, now: Option<Descriptor>) -> Descriptor {
 
 fn relation_access(past: &mut Relation, now: Option<&Relation>) {
     let query = |relation: &Relation| relation.view.as_ref().map(|view| view.query.clone());
-    let now = now.filter(|now| query(now) == query(past));
+    // The role whose rights a view uses, unless that is the reader.
+    let definer = |relation: &Relation| {
+        let view = relation.view.as_ref().filter(|_| relation.kind == RelationKind::View)?;
+        (!view.security_invoker).then_some(relation.owner)
+    };
+    let now = now.filter(|now| query(now) == query(past) && definer(now) == definer(past));
     past.grants = now.and_then(|now| now.grants.clone());
     for column in &mut past.columns {
         let now = now.and_then(|now| now.column_by_number(column.number));
@@ -255,8 +278,7 @@ fn relation_access(past: &mut Relation, now: Option<&Relation>) {
     let Some(now) = now else { return };
     past.owner = now.owner;
     if let (Some(past), Some(now)) = (&mut past.view, &now.view) {
-        (past.security_invoker, past.security_barrier) =
-            (now.security_invoker, now.security_barrier);
+        past.security_barrier = now.security_barrier;
     }
 }
 
@@ -264,7 +286,8 @@ fn routine_access(past: &mut Routine, now: Option<&Routine>) {
     match now {
         Some(now)
             if !past.security_definer
-                || (&now.body, &now.settings) == (&past.body, &past.settings) =>
+                || (&now.body, &now.settings, now.owner)
+                    == (&past.body, &past.settings, past.owner) =>
         {
             (past.owner, past.grants) = (now.owner, now.grants.clone());
             past.security_definer &= now.security_definer;

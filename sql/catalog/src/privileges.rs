@@ -1,4 +1,7 @@
 //! Privilege checks: owners, superusers, role membership, PUBLIC and column grants.
+//!
+//! In a read of the past, a privilege on a relation, column, schema or routine must have been held
+//! at the snapshot too.
 
 use std::sync::Arc;
 
@@ -17,6 +20,8 @@ pub const MAINTAIN: char = 'm';
 pub const SEQUENCE_PRIVILEGES: &str = "rwU";
 pub const SCHEMA_PRIVILEGES: &str = "UC";
 pub const DATABASE_PRIVILEGES: &str = "CTc";
+/// The hint of a 42501 in a read of the past.
+pub const THEN_AND_NOW: &str = "A read of the past needs the privilege both at that time and now.";
 /// The OIDs of the predefined roles `pg_read_all_data` and `pg_write_all_data`.
 const READ_ALL_DATA: Oid = 6_181;
 const WRITE_ALL_DATA: Oid = 6_182;
@@ -190,9 +195,31 @@ pub(crate) fn holds(
         || granted(catalog, role, grants, privilege, option)
 }
 
+/// Whether `held` is true of the catalog at the snapshot, if this is a read of the past. A superuser
+/// is exempt, because it can assume any role.
+pub(crate) fn held_then(catalog: &Catalog, role: Oid, held: impl FnOnce(&Catalog) -> bool) -> bool {
+    !catalog.is_past() || is_superuser(catalog, role) || catalog.at_snapshot().is_some_and(held)
+}
+
 /// Whether the role holds a privilege on the whole relation. If `grant_option` is set, returns
 /// whether the role may grant that privilege.
 pub fn has_relation_privilege(
+    catalog: &Catalog,
+    role: Oid,
+    relation: &Relation,
+    privilege: char,
+    grant_option: bool,
+) -> bool {
+    holds_on_relation(catalog, role, relation, privilege, grant_option)
+        && held_then(catalog, role, |then| {
+            let held = |relation: &Arc<Relation>| {
+                holds_on_relation(then, role, relation, privilege, grant_option)
+            };
+            then.relation(relation.oid).is_some_and(held)
+        })
+}
+
+fn holds_on_relation(
     catalog: &Catalog,
     role: Oid,
     relation: &Relation,
@@ -232,11 +259,17 @@ pub fn has_column_privilege(
     privilege: char,
     grant_option: bool,
 ) -> bool {
-    has_relation_privilege(catalog, role, relation, privilege, grant_option)
-        || relation
-            .column_by_number(column)
-            .and_then(|column| column.grants.as_ref())
-            .is_some_and(|grants| granted(catalog, role, grants, privilege, grant_option))
+    let holds_in = |catalog: &Catalog, relation: &Relation| {
+        holds_on_relation(catalog, role, relation, privilege, grant_option)
+            || relation
+                .column_by_number(column)
+                .and_then(|column| column.grants.as_ref())
+                .is_some_and(|grants| granted(catalog, role, grants, privilege, grant_option))
+    };
+    holds_in(catalog, relation)
+        && held_then(catalog, role, |then| {
+            then.relation(relation.oid).is_some_and(|relation| holds_in(then, relation))
+        })
 }
 
 pub fn has_any_column_privilege(
@@ -268,8 +301,15 @@ pub fn has_schema_privilege(
     }
     let uses_all_schemas =
         || [READ_ALL_DATA, WRITE_ALL_DATA].iter().any(|all| has_privileges_of(catalog, role, *all));
-    holds(catalog, role, schema.owner, &schema_grants(schema), privilege, grant_option)
-        || (privilege == 'U' && !grant_option && uses_all_schemas())
+    let holds_now =
+        holds(catalog, role, schema.owner, &schema_grants(schema), privilege, grant_option)
+            || (privilege == 'U' && !grant_option && uses_all_schemas());
+    holds_now
+        && held_then(catalog, role, |then| {
+            then.schema(schema.oid).is_some_and(|schema| {
+                has_schema_privilege(then, role, schema, privilege, grant_option)
+            })
+        })
 }
 
 pub fn has_database_privilege(
@@ -284,6 +324,12 @@ pub fn has_database_privilege(
 
 fn denied(message: String) -> SqlError {
     SqlError::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+}
+
+/// The error for a missing privilege on `object`, such as `table t`.
+fn denied_for(catalog: &Catalog, object: &str) -> SqlError {
+    let failure = denied(format!("permission denied for {object}"));
+    if catalog.is_past() { failure.hint(THEN_AND_NOW) } else { failure }
 }
 
 /// The word for this kind of relation in messages.
@@ -333,7 +379,7 @@ pub fn check_relation(
     if allowed {
         return Ok(());
     }
-    Err(denied(format!("permission denied for {} {}", kind_word(relation.kind), relation.name)))
+    Err(denied_for(catalog, &format!("{} {}", kind_word(relation.kind), relation.name)))
 }
 
 /// Fails with 42501 unless the role may use the schema (`U`) or create in it (`C`).
@@ -346,7 +392,7 @@ pub fn check_schema(
     if has_schema_privilege(catalog, role, schema, privilege, false) {
         return Ok(());
     }
-    Err(denied(format!("permission denied for schema {}", schema.name)))
+    Err(denied_for(catalog, &format!("schema {}", schema.name)))
 }
 
 /// Fails with SQLSTATE 42501 unless the role has USAGE on the schema. Succeeds if the schema does
@@ -383,6 +429,10 @@ pub fn has_routine_privilege(
     grant_option: bool,
 ) -> bool {
     holds(catalog, role, routine.owner, &routine_grants(routine), 'X', grant_option)
+        && held_then(catalog, role, |then| {
+            then.routine(routine.oid)
+                .is_some_and(|routine| has_routine_privilege(then, role, routine, grant_option))
+        })
 }
 
 /// Whether the role has USAGE on the type, which it needs to create columns, arguments and other
@@ -402,5 +452,5 @@ pub fn check_routine(catalog: &Catalog, role: Oid, routine: &Routine) -> SqlResu
         return Ok(());
     }
     let kind = routine.kind_word();
-    Err(denied(format!("permission denied for {kind} {}", routine.name)))
+    Err(denied_for(catalog, &format!("{kind} {}", routine.name)))
 }

@@ -9,7 +9,7 @@ use crate::descriptor::{AttributeNumber, Column};
 use crate::facts::text;
 use crate::names::{qualified, quote_identifier};
 use crate::objects;
-use crate::privileges::has_privileges_of;
+use crate::privileges::{has_privileges_of, held_then};
 use crate::row_security::enforced;
 use crate::scope::{Scope, array, int2_vector, letter};
 
@@ -138,7 +138,12 @@ pub fn pg_stats_ext(scope: &Scope<'_>) -> Vec<Row> {
     let mut rows = Vec::new();
     for (statistics, group) in gathered(scope) {
         let Some(relation) = scope.catalog.relation(statistics.table) else { continue };
-        if !has_privileges_of(scope.catalog, role, relation.owner)
+        let owns = |catalog: &crate::Catalog| {
+            let table = catalog.relation(relation.oid);
+            table.is_some_and(|table| has_privileges_of(catalog, role, table.owner))
+        };
+        if !owns(scope.catalog)
+            || !held_then(scope.catalog, role, owns)
             || enforced(scope.catalog, relation, role).is_some()
         {
             continue;

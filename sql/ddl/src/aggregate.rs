@@ -610,5 +610,5 @@ pub(crate) fn create_aggregate(
         comment: None,
         aggregate: Some(Box::new(parts)),
     };
-    routine::put_routine(ddl, routine, create.or_replace)
+    routine::put_routine(ddl, routine, create.or_replace).map(drop)
 }

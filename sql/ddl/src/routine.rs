@@ -8,7 +8,7 @@ use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
 use crate::context::{DdlContext, Scope};
 use crate::errors::{error, unsupported, without_position};
-use crate::stored::expressions;
+use crate::stored::{bodies, expressions};
 use crate::{
     aggregate, display, lookup, privileges, routine_alter, routine_body, settings, type_names,
 };
@@ -151,13 +151,12 @@ impl Options {
 /// Converts a SQL-standard function body (`RETURN` or `BEGIN ATOMIC`) to the text of its
 /// statements.
 fn standard_body_text(body: &SqlBody) -> SqlResult<String> {
-    let unsupported_statement =
-        || unsupported("this statement in a SQL-standard function body is not supported");
     match body {
         SqlBody::Return(expr) => Ok(format!("SELECT {expr}")),
         SqlBody::Atomic(statements) => {
             let texts: Option<Vec<String>> = statements.iter().map(syntax::deparse).collect();
-            Ok(texts.ok_or_else(unsupported_statement)?.join(";\n"))
+            let message = "this statement in a SQL-standard function body is not supported";
+            Ok(texts.ok_or_else(|| unsupported(message).hint(bodies::USE_A_STRING))?.join(";\n"))
         }
     }
 }
@@ -395,7 +394,8 @@ pub(crate) fn create_function(ddl: &mut DdlContext<'_>, create: &CreateFunction)
     settings::check_settings(ddl.environment(), &mut routine.settings)?;
     check_signature(ddl.scope(), &routine)?;
     routine_body::check_body(ddl.scope(), &mut routine, body_start)?;
-    put_routine(ddl, routine, create.or_replace)
+    let oid = put_routine(ddl, routine, create.or_replace)?;
+    bodies::bind_new_body(ddl, oid)
 }
 
 fn check_signature(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
@@ -428,11 +428,12 @@ fn check_signature(scope: &Scope<'_>, routine: &Routine) -> SqlResult<()> {
     }))
 }
 
+/// Creates or replaces the routine, and returns its OID.
 pub(crate) fn put_routine(
     ddl: &mut DdlContext<'_>,
     mut routine: Routine,
     or_replace: bool,
-) -> SqlResult<()> {
+) -> SqlResult<Oid> {
     let inputs = routine.input_types();
     let before = ddl
         .catalog()
@@ -495,8 +496,9 @@ pub(crate) fn put_routine(
             routine.comment.clone_from(&before.comment);
         }
     }
+    let oid = routine.oid;
     ddl.put(Descriptor::Routine(Box::new(routine)));
-    Ok(())
+    Ok(oid)
 }
 
 /// Rejects ROWS for a function that does not return a set.

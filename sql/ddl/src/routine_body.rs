@@ -1,8 +1,10 @@
 //! Validates the body of a new routine: its syntax, its statements and its result type.
 
+use std::borrow::Cow;
+
 use catalog::Routine;
-use planner::PlanOptions;
 use planner::bind::Variable;
+use planner::{PlanOptions, string_settings};
 use procedures::{CompileContext, Returns, Text};
 use syntax::ast::Statement;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -44,9 +46,9 @@ pub(crate) fn check_body(scope: &Scope<'_>, routine: &mut Routine, start: u32) -
     if routine.standard_body.is_none() && !checks_bodies(scope.environment()) {
         return Ok(());
     }
-    let setting = scope.environment().evaluation().setting("standard_conforming_strings")?;
-    if routine.standard_body.is_none() && setting.as_deref() == Some("off") {
-        let body = syntax::legacy_strings::to_escape_strings(&routine.body);
+    if routine.standard_body.is_none()
+        && let Cow::Owned(body) = string_settings::apply(scope.environment(), &routine.body)?
+    {
         return check_in_language(scope, &mut Routine { body, ..routine.clone() }, 0);
     }
     check_in_language(scope, routine, start)

@@ -23,6 +23,7 @@ pub mod partitions;
 pub mod plan;
 pub mod scanned_slots;
 mod sort_keys;
+pub mod string_settings;
 pub mod syntax_walk;
 mod tree;
 pub mod trigger_columns;

@@ -6,6 +6,7 @@ use syntax::ast::*;
 pub enum Place<'n> {
     Expr(&'n mut Expr),
     From(&'n mut FromItem),
+    Statement(&'n mut Statement),
 }
 
 pub type Visit<'v> = &'v mut dyn FnMut(Place<'_>);
@@ -87,16 +88,7 @@ pub fn expression(expr: &mut Expr, visit: Visit<'_>) {
         }
         Expr::Indirection(indirection) => {
             expression(&mut indirection.base, visit);
-            for step in &mut indirection.steps {
-                match step {
-                    IndirectionStep::Index(index) => expression(index, visit),
-                    IndirectionStep::Slice { lower, upper } => {
-                        optional(lower.as_mut(), visit);
-                        optional(upper.as_mut(), visit);
-                    }
-                    IndirectionStep::Field { .. } | IndirectionStep::Star { .. } => {}
-                }
-            }
+            subscripts(&mut indirection.steps, visit);
         }
         Expr::Collate(collate) => expression(&mut collate.expr, visit),
         Expr::Xml(xml) => {
@@ -106,6 +98,19 @@ pub fn expression(expr: &mut Expr, visit: Visit<'_>) {
             all(&mut xml.arguments, visit);
         }
         Expr::Json(json) => json_expression(json, visit),
+    }
+}
+
+fn subscripts(steps: &mut [IndirectionStep], visit: Visit<'_>) {
+    for step in steps {
+        match step {
+            IndirectionStep::Index(index) => expression(index, visit),
+            IndirectionStep::Slice { lower, upper } => {
+                optional(lower.as_mut(), visit);
+                optional(upper.as_mut(), visit);
+            }
+            IndirectionStep::Field { .. } | IndirectionStep::Star { .. } => {}
+        }
     }
 }
 
@@ -255,13 +260,14 @@ fn ctes(with: &mut Option<With>, visit: Visit<'_>) {
     }
 }
 
-/// Visits the expressions and FROM items of a query, INSERT, UPDATE, DELETE or MERGE. Subscripts in
-/// the target of an assignment are not visited. Other kinds of statement are skipped.
+/// Visits a statement, and the parts of a query, INSERT, UPDATE, DELETE or MERGE.
 pub fn statement(whole: &mut Statement, visit: Visit<'_>) {
     limits::check();
+    visit(Place::Statement(whole));
     let (with, from, filter, returning) = match whole {
         Statement::Query(inner) => return query(inner, visit),
         Statement::Insert(insert) => {
+            target_columns(&mut insert.columns, visit);
             if let InsertSource::Query(source) = &mut insert.source {
                 query(source, visit);
             }
@@ -291,7 +297,10 @@ pub fn statement(whole: &mut Statement, visit: Visit<'_>) {
                 optional(clause.condition.as_mut(), visit);
                 match &mut clause.action {
                     MergeAction::Update { assignments } => assigned(assignments, visit),
-                    MergeAction::Insert { values: Some(values), .. } => all(values, visit),
+                    MergeAction::Insert { columns, values: Some(values), .. } => {
+                        target_columns(columns, visit);
+                        all(values, visit);
+                    }
                     MergeAction::Insert { .. } | MergeAction::Nothing | MergeAction::Delete => {}
                 }
             }
@@ -323,8 +332,18 @@ fn on_conflict(clause: &mut OnConflict, visit: Visit<'_>) {
 }
 
 fn assigned(assignments: &mut [Assignment], visit: Visit<'_>) {
-    for Assignment::Column { value, .. } | Assignment::Columns { source: value, .. } in assignments
-    {
+    for assignment in assignments {
+        let (targets, value) = match assignment {
+            Assignment::Column { target, value } => (std::slice::from_mut(target), value),
+            Assignment::Columns { targets, source, .. } => (targets.as_mut_slice(), source),
+        };
+        target_columns(targets, visit);
         expression(value, visit);
+    }
+}
+
+fn target_columns(targets: &mut [TargetColumn], visit: Visit<'_>) {
+    for target in targets {
+        subscripts(&mut target.indirection, visit);
     }
 }

@@ -3,6 +3,8 @@
 //! Such literals are rewritten to `E'…'` when a query arrives or a function is called, so a
 //! prepared statement keeps its meaning if the setting changes.
 
+use crate::lexer::{TokenKind, tokenize};
+
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
@@ -20,6 +22,27 @@ pub fn to_escape_strings(sql: &str) -> String {
         rest = after;
     }
     converted
+}
+
+/// The offset of the first `E'…'` literal that writes a quote as `\'`, for `backslash_quote`.
+pub fn find_escaped_quote(sql: &str) -> Option<u32> {
+    if !sql.contains(r"\'") {
+        return None;
+    }
+    let escapes_quote = |literal: &str| {
+        let mut bytes = literal.bytes();
+        while bytes.any(|byte| byte == b'\\') {
+            if bytes.next() == Some(b'\'') {
+                return true;
+            }
+        }
+        false
+    };
+    let found = tokenize(sql).tokens.into_iter().find(|token| {
+        let written = &sql[token.start as usize..token.end as usize];
+        token.kind == TokenKind::String && written.starts_with(['e', 'E']) && escapes_quote(written)
+    });
+    found.map(|token| token.start)
 }
 
 /// The length of the first token; `None` if it reaches the end of the text.

@@ -190,7 +190,11 @@ impl CatalogView for StatementEnvironment {
     }
 
     fn lookup_path(&self) -> Vec<Oid> {
-        self.catalog.complete_path(self.role.search_path())
+        let mut path = self.catalog.complete_path(self.role.search_path());
+        if self.calls.hides_temporary_schema() {
+            path.retain(|schema| *schema != TEMPORARY_SCHEMA);
+        }
+        path
     }
 
     fn check_execute(&self, function: &functions::FunctionDef) -> SqlResult<()> {

@@ -11,6 +11,7 @@ use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::descriptors::OpenObject;
 use crate::execution::large_objects::store::{Header, MAXIMUM_LENGTH, Snapshot, Store};
+use crate::execution::privileges::then_and_now;
 use crate::services::identifiers;
 use crate::transaction::nesting::Suspension;
 use crate::transaction::read_only_error;
@@ -115,10 +116,12 @@ impl Call<'_> {
         Ok(header)
     }
 
-    /// Reads a header from `store`. Fails unless the role has the privileges now.
+    /// Reads a header from `store`. Fails unless the role has the privileges.
     fn permitted(&self, store: Store<'_>, oid: Oid, privileges: &str) -> SqlResult<Header> {
         let (catalog, role) = (&self.environment.catalog, self.environment.role.oid());
-        let header = Call::present_header(store, oid)?;
+        let mut header = store.header(oid)?;
+        then_and_now::check_large_object(self.environment, &header.object)?;
+        store.apply_present_access(std::slice::from_mut(&mut header))?;
         privileges.chars().try_for_each(|one| header.object.check_privilege(catalog, role, one))?;
         self.audit(&header.object, if privileges.contains('w') { 'w' } else { 'r' })?;
         Ok(header)

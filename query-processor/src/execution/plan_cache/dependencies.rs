@@ -120,6 +120,8 @@ impl Dependencies {
         let fits = !reads.whole_catalog
             && self.definitions_stamp == catalog.definitions_stamp()
             && self.access.is_in(catalog)
+            && (!catalog.is_past()
+                || catalog.at_snapshot().is_some_and(|then| self.access.is_in(then)))
             && !reads.has_superseded_routine(catalog)
             && reads.relations.iter().all(|(oid, definition)| definition.is_in(catalog, *oid))
             && reads.names.iter().all(|((schema, name), found)| {

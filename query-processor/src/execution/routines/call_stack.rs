@@ -21,6 +21,7 @@ pub struct CallStack {
     routine_depth: u32,
     trigger_depth: i32,
     transitions: Vec<TransitionTable>,
+    hides_temporary_schema: bool,
 }
 
 impl CallStack {
@@ -33,6 +34,7 @@ impl CallStack {
             routine_depth: self.routine_depth,
             trigger_depth: self.trigger_depth,
             transitions: self.transitions.clone(),
+            hides_temporary_schema: self.hides_temporary_schema,
         }
     }
 
@@ -40,6 +42,16 @@ impl CallStack {
     pub fn enter_routine(&mut self) {
         self.routine_depth += 1;
         self.transitions.clear();
+        self.hides_temporary_schema = false;
+    }
+
+    /// Keeps the unqualified names of the function just entered from finding temporary objects.
+    pub fn hide_temporary_schema(&mut self) {
+        self.hides_temporary_schema = true;
+    }
+
+    pub fn hides_temporary_schema(&self) -> bool {
+        self.hides_temporary_schema
     }
 
     /// Marks the function just entered as a trigger with these transition tables.

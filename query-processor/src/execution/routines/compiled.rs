@@ -10,7 +10,7 @@ use functions::RoutineCall;
 use functions::record_shapes::typed_row;
 use limits::Retained;
 use limits::shared::Mutex;
-use planner::CatalogView;
+use planner::{CatalogView, string_settings};
 use procedures::{Block, Scopes, StatementId, VariableConflict};
 use protocol::threshold::Threshold;
 use syntax::ast::Statement;
@@ -19,7 +19,6 @@ use types::{Oid, SqlError, SqlResult, SqlType};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::plan_cache::{self, Parsed};
 use crate::execution::routines::statements::{Source, parse, refused};
-use crate::execution::session_cell::SessionCell;
 
 /// The number of PL/pgSQL statements that a function remembers by their ids. Others are looked up
 /// by their text.
@@ -146,7 +145,7 @@ pub(super) fn parse_body(environment: &StatementEnvironment, routine: &Routine) 
     }
     let text = match routine.standard_body {
         Some(_) => Cow::Borrowed(routine.body.as_str()),
-        None => with_escapes(&environment.session, &routine.body),
+        None => string_settings::apply(environment, &routine.body)?,
     };
     if routine.language == "sql" {
         let statements = parse(&text)?.into_iter().map(|one| text[one.text_range].to_owned());
@@ -181,14 +180,4 @@ pub(super) fn compiled_routine(
         let collation = if routine.standard_body.is_some() { 0 } else { called.collation };
         Ok(Compiled { collation, ..Compiled::new(environment, body) })
     })
-}
-
-/// Rewrites the string literals in a function's text if `standard_conforming_strings` is off.
-pub(super) fn with_escapes<'t>(session: &SessionCell, text: &'t str) -> Cow<'t, str> {
-    let is_legacy = text.contains('\\')
-        && session.with_settings(|settings| !settings.is_on("standard_conforming_strings"));
-    match is_legacy {
-        true => Cow::Owned(syntax::legacy_strings::to_escape_strings(text)),
-        false => Cow::Borrowed(text),
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Routine, RoutineArgument};
+use catalog::{Routine, RoutineArgument, bound};
 use functions::type_catalog::{is_polymorphic, name_of};
 use functions::{RoutineCall, record_shapes};
 use planner::CatalogView;
@@ -12,6 +12,7 @@ use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::routines::activations::{self, Activation, IdleActivations, Pool};
 use crate::execution::routines::compiled::{Body, compiled_routine, current};
+use crate::execution::routines::set_clauses::has_own_settings;
 use crate::execution::routines::sql_functions::SqlFunction;
 use crate::execution::routines::statements::{Call, fields_of};
 
@@ -25,6 +26,7 @@ pub struct FunctionActivation {
     /// Whether the caller expects the result as separate columns. It does if the call has a column
     /// definition list, or if the function has OUT parameters and is called in FROM.
     wants_fields: bool,
+    has_set_clauses: bool,
     call: Arc<Call>,
     runner: Runner,
 }
@@ -57,6 +59,9 @@ impl FunctionActivation {
                 && !declared.security_definer
                 && declared.settings.is_empty(),
         );
+        if bound::has_text_body(declared) {
+            inner.calls.hide_temporary_schema();
+        }
         let is_volatile = declared.volatility == 'v';
         if !is_volatile {
             inner.inherit_view(caller);
@@ -106,6 +111,7 @@ impl FunctionActivation {
             collation: called.collation,
             columns: called.columns.to_vec(),
             wants_fields,
+            has_set_clauses: has_own_settings(declared),
             call,
             runner,
         }))
@@ -119,7 +125,7 @@ impl FunctionActivation {
     }
 
     pub fn has_set_clauses(&self) -> bool {
-        !self.routine.settings.is_empty()
+        self.has_set_clauses
     }
 
     pub fn run(

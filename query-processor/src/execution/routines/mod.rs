@@ -28,14 +28,14 @@ use std::sync::Arc;
 use catalog::Routine;
 use catalog::privileges::{check_routine, has_routine_privilege};
 use functions::RoutineCall;
-use planner::CatalogView;
+use planner::{CatalogView, string_settings};
 use procedures::{CompileContext, Interpreter, Returns, Signature};
 use types::{Row, SqlError, SqlResult, SqlType, oid, sqlstate};
 
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::privileges::run_as_owner;
 use crate::execution::privileges::superseded::check_superseded_call;
-use crate::execution::routines::compiled::{Body, Compiled, with_escapes};
+use crate::execution::privileges::{run_as_owner, then_and_now};
+use crate::execution::routines::compiled::{Body, Compiled};
 use crate::execution::routines::function_calls::FunctionActivation;
 use crate::execution::routines::set_clauses::SettingOverrides;
 use crate::execution::routines::statements::{Call, refused};
@@ -46,7 +46,7 @@ const MAXIMUM_DEPTH: u32 = 256;
 /// Runs the body of a DO statement. Error positions are relative to the body.
 pub fn run_block(environment: &StatementEnvironment, body: &str) -> SqlResult<()> {
     let surroundings = CompileContext { returns: Returns::Nothing, variables: Vec::new() };
-    let block = procedures::compile(&with_escapes(&environment.session, body), &surroundings)?;
+    let block = procedures::compile(&string_settings::apply(environment, body)?, &surroundings)?;
     let mut inner = environment.for_routine(None);
     inner.modes.set_may_commit(environment.modes.may_commit());
     let frame = inner.calls.push_frame("inline_code_block".to_owned());
@@ -90,6 +90,7 @@ pub fn call(environment: &StatementEnvironment, called: &RoutineCall<'_>) -> Sql
     let role = aggregate.map_or(environment.role.oid(), |aggregate| aggregate.owner);
     check_routine(&environment.catalog, role, routine)?;
     check_superseded_call(environment, routine)?;
+    then_and_now::check_call(environment, role, routine)?;
     run_as_owner::evaluate(environment, [routine.owner], |environment| {
         with_stack(environment, || {
             let _settings = SettingOverrides::new(environment, routine)?;

@@ -18,7 +18,6 @@ use crate::execution::current_of::with_keys;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::attempt::refresh_in_function;
 use crate::execution::privileges::run_as_owner;
-use crate::execution::routines::compiled::with_escapes;
 use crate::execution::routines::session_requests::{self, Operation};
 use crate::execution::routines::set_clauses::CursorSettings;
 use crate::execution::routines::statements::{Call, Source};
@@ -330,7 +329,8 @@ pub(super) fn open_cursor(
     let sql = cursor.query.as_str();
     let keyed = || {
         let environment = call.environment();
-        let parsed = syntax::parse(&with_escapes(&environment.session, sql)).ok()?;
+        let parsed =
+            syntax::parse(&planner::string_settings::apply(&*environment, sql).ok()?).ok()?;
         let [one] = <[syntax::ParsedStatement; 1]>::try_from(parsed).ok()?;
         let ast::Statement::Query(query) = one.statement else { return None };
         let can_be_planned =

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::Routine;
+use catalog::{Catalog, Routine, bound, quote_identifier};
 use parking_lot::Mutex;
 use types::{Oid, SqlResult};
 
@@ -31,6 +31,21 @@ pub struct RoutineSettings {
     modes: Option<(Arc<TransactionState>, bool)>,
 }
 
+/// Whether a call of the routine changes settings for its duration.
+pub fn has_own_settings(routine: &Routine) -> bool {
+    !routine.settings.is_empty() || bound::has_text_body(routine)
+}
+
+/// The SET clause that keeps the caller's `search_path` from a body that is stored as text.
+fn implied_search_path(catalog: &Catalog, routine: &Routine) -> Option<(String, String)> {
+    bound::has_text_body(routine).then(|| {
+        let path = bound::text_body_path(catalog, routine);
+        let schemas = path.iter().filter_map(|oid| catalog.schema(*oid));
+        let names: Vec<String> = schemas.map(|schema| quote_identifier(&schema.name)).collect();
+        ("search_path".to_owned(), names.join(", "))
+    })
+}
+
 /// Applies a function's SET clauses until it is dropped.
 pub struct SettingOverrides<'a> {
     caller: &'a StatementEnvironment,
@@ -43,7 +58,7 @@ impl<'a> SettingOverrides<'a> {
         caller: &'a StatementEnvironment,
         routine: &Routine,
     ) -> SqlResult<SettingOverrides<'a>> {
-        if routine.settings.is_empty() {
+        if !has_own_settings(routine) {
             return Ok(SettingOverrides { caller, settings: None, mark: 0 });
         }
         let session = &*caller.session;
@@ -74,7 +89,8 @@ impl<'a> SettingOverrides<'a> {
         let superuser = caller.is_superuser()
             || routine.security_definer
                 && catalog::privileges::is_superuser(&caller.catalog, routine.owner);
-        for (name, value) in &routine.settings {
+        let implied = implied_search_path(&caller.catalog, routine);
+        for (name, value) in implied.iter().chain(&routine.settings) {
             let value = session.with_settings(|settings| settings.completed(name, value));
             let (name, value) = Settings::check(name, &value, superuser)?;
             if MODES.contains(&name.as_str()) {

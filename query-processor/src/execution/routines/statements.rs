@@ -7,12 +7,12 @@ use catalog::Relation;
 use catalog::type_names::written_schema;
 use functions::{EvalContext, input_output};
 use parking_lot::Mutex;
-use planner::CatalogView;
 use planner::bind::Variable;
 use planner::bind::old_collations::IGNORED;
 use planner::expression::Expr;
 use planner::logical::column_type;
 use planner::plan::StatementKind;
+use planner::{CatalogView, string_settings};
 use procedures::{
     Binding, Command, Direction, Expression, Host, NewCursor, Reader, RowLimit, RowSource, Rows,
     Shape, SliceBounds, StatementId, VariableConflict,
@@ -29,7 +29,7 @@ use crate::execution::mark::Mark;
 use crate::execution::plan_cache::{self, Parsed};
 use crate::execution::prepared::{is_planned, plan_with};
 use crate::execution::privileges::follow_access_in_function;
-use crate::execution::routines::compiled::{Body, Compiled, Place, with_escapes};
+use crate::execution::routines::compiled::{Body, Compiled, Place};
 use crate::execution::routines::expressions::SimpleExpression;
 use crate::execution::routines::queries::{Fetching, Goal, Query};
 use crate::execution::routines::session_requests;
@@ -370,7 +370,7 @@ impl Call {
 
     /// Whether `sql` can be planned, never waits and calls no user-defined function.
     pub(super) fn is_self_contained(&self, sql: &str, variables: &[Binding]) -> bool {
-        let escaped = with_escapes(&self.environment().session, sql);
+        let Ok(escaped) = string_settings::apply(&*self.environment(), sql) else { return false };
         let statement = parse(&escaped).ok().and_then(|parsed| plannable(parsed).ok());
         let plan = statement.and_then(|statement| self.plan_parsed(&statement, variables).ok());
         plan.is_some_and(|plan| plan.is_self_contained)
@@ -404,7 +404,7 @@ impl Call {
         let escaped;
         let (source, sql) = match source {
             Source::Text(sql) | Source::Placed(_, sql) => {
-                escaped = with_escapes(&self.environment().session, sql);
+                escaped = string_settings::apply(&*self.environment(), sql)?;
                 (unless_rewritten(source, &escaped), &*escaped)
             }
             // `Source::Bound` is a statement of a function body that was resolved at CREATE
@@ -633,7 +633,7 @@ impl Host for Call {
         id: Option<StatementId>,
         variables: &[Binding],
     ) -> SqlResult<Option<Box<dyn Expression>>> {
-        let escaped = with_escapes(&self.environment().session, sql);
+        let escaped = string_settings::apply(&*self.environment(), sql)?;
         let source = unless_rewritten(Source::new(sql, id), &escaped);
         Ok(self.simple_expression(source, variables)?.map(|simple| Box::new(simple) as Box<_>))
     }

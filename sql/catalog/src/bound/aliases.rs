@@ -8,7 +8,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::lower::Naming;
-use super::tree::{FromItem, Join, Node, ORDINALITY, Range, RangeColumn, Select, Source, Tree};
+use super::tree::{FromItem, Join, Node, ORDINALITY, Query, Range, RangeColumn, Source, Tree};
 use crate::names::MAXIMUM_NAME_BYTES;
 use crate::{AttributeNumber, Catalog};
 
@@ -115,10 +115,10 @@ impl<'a> Aliases<'a> {
     }
 
     /// Chooses the names of the FROM items and columns of a query.
-    pub fn enter(&mut self, select: Option<&Select>) -> Option<Scope> {
+    pub fn enter(&mut self, query: &Query) -> Option<Scope> {
         let scope =
             Scope { visible_ranges: self.visible_ranges.len(), bare_names: self.bare_names.len() };
-        let Some(select) = select else { return Some(scope) };
+        let Some(select) = query.select() else { return Some(scope) };
         let mut has_bare_names = false;
         for item in select.items() {
             let range = self.tree.ranges.get(item.range)?;
@@ -144,9 +144,12 @@ impl<'a> Aliases<'a> {
             // The generated syntax refers to a whole row by the FROM item's unqualified name. That
             // name must differ from all column names, or the binder would resolve it to the column.
             let is_bare = self.is_executable && range.reads_whole_row;
-            let name = unique(name, |name| {
+            let is_taken = |name: &String| {
                 self.visible_ranges.contains(name) || is_bare && self.is_column_name(name)
-            });
+            };
+            // The syntax has no alias for EXCLUDED, even if an enclosing INSERT has one too.
+            let is_excluded = query.excluded_range() == Some(item.range);
+            let name = if is_excluded { name.clone() } else { unique(name, is_taken) };
             self.reserve(&name);
             self.ranges.insert(item.range, name);
         }

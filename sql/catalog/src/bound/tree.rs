@@ -423,6 +423,26 @@ pub enum Action {
     Delete,
     /// The source follows the target in the FROM list, and the filter is the ON condition.
     Merge(Vec<MergeClause>),
+    /// One of the other actions, with details for which it has no field. From cluster version 7.
+    Detailed(Box<Action>, Details),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Details {
+    /// For each target column of the statement, in written order, the path to the part that is
+    /// assigned, as in `SET a[1].b = …`. A whole column has an empty path.
+    pub paths: Vec<Vec<Step>>,
+    /// The COLLATE clause of each key of ON CONFLICT.
+    pub key_collations: Vec<Option<Collation>>,
+    /// The cursor of `WHERE CURRENT OF`.
+    pub cursor: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Step {
+    /// An index into [`Tree::fields`].
+    Field(usize),
+    Subscript(Subscript),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -623,6 +643,13 @@ impl Query {
         }
     }
 
+    /// The range of the row EXCLUDED, if the query is an INSERT with ON CONFLICT DO UPDATE.
+    pub fn excluded_range(&self) -> Option<usize> {
+        let Body::Modification(statement) = &self.body else { return None };
+        let Action::Insert { .. } = statement.action().0 else { return None };
+        Some(statement.parts()?.1.first()?.range)
+    }
+
     /// Whether the query has a WITH, ORDER BY, OFFSET, LIMIT or locking clause.
     pub fn has_clauses(&self) -> bool {
         !(self.ctes.is_empty() && self.order_by.is_empty() && self.locks.is_empty())
@@ -648,6 +675,16 @@ impl Select {
 }
 
 impl Modification {
+    /// The action, and its details apart from it.
+    pub fn action(&self) -> (&Action, &Details) {
+        static NONE: Details =
+            Details { paths: Vec::new(), key_collations: Vec::new(), cursor: None };
+        match &self.action {
+            Action::Detailed(action, details) => (action, details),
+            action => (action, &NONE),
+        }
+    }
+
     /// The FROM list in three parts: the target, the other tables, and the rows OLD and NEW.
     pub fn parts(&self) -> Option<(&FromItem, &[FromItem], &[FromItem])> {
         let (target, rest) = self.scope.from.split_first()?;

@@ -44,9 +44,10 @@ impl Catalog {
     /// Returns this open transaction's catalog, updated with other transactions' changes of roles,
     /// owners, grants and policies. `now` is the newest committed catalog, which contains these
     /// changes.
-    pub fn with_access_changes(&self, now: &Arc<Catalog>) -> Catalog {
-        let base = self.present_access.committed.as_deref().unwrap_or(self);
+    pub fn with_access_changes(self: &Arc<Self>, now: &Arc<Catalog>) -> Catalog {
+        let base = self.present_access.committed.as_ref().unwrap_or(self);
         let mut access = self.present_access.clone();
+        access.at_snapshot.get_or_insert_with(|| Arc::clone(base));
         let changed = now.changed_since(base);
         access.superseded.extend(superseded(base, now, &changed));
         let mut merge = Merge { own: self, base, now, access, changes: Vec::new() };

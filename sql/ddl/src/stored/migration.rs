@@ -10,7 +10,7 @@ use types::{Oid, SqlError, sqlstate};
 
 use crate::DdlEnvironment;
 use crate::context::Scope;
-use crate::stored::{self, context_of, indexes};
+use crate::stored::{self, bodies, context_of, indexes};
 
 #[derive(Default)]
 pub struct Migration {
@@ -72,10 +72,11 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
         let definitions =
             bound::stored_in(catalog, old.oid()).into_iter().zip(bound::texts_mut(&mut new));
         for (stored, text) in definitions.filter(|(stored, _)| !bound::is_bound(stored.text)) {
-            let context = context_of(session, &stored, Input::Migration);
+            let own = bodies::text_body_session(session, &stored, &session.search_path());
+            let context = context_of(own.as_deref().unwrap_or(session), &stored, Input::Migration);
             let migrated = limits::catch(|| {
                 let bound = context.text(stored.text)?;
-                // A body with MERGE stays SQL text while older nodes could not decode its tree.
+                // A body stays SQL text while older nodes could not decode its tree.
                 if stored::require_decodable(session, &bound).is_err() {
                     return Ok(stored.text.to_owned());
                 }
@@ -84,7 +85,7 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
             match migrated {
                 Ok(bound) => *text = bound,
                 // Not a failure: a function body that cannot be represented as a tree stays SQL
-                // text.
+                // text, and runs with a search path of its own.
                 Err(failure)
                     if matches!(stored.owner, Owner::Routine(_))
                         && failure.sqlstate() == sqlstate::FEATURE_NOT_SUPPORTED => {}

@@ -4,6 +4,7 @@
 //! See [`catalog::bound`] for the format. Below cluster version 2, only SQL text generated from the
 //! tree is stored, and that text is bound again wherever a tree is needed.
 
+pub(crate) mod bodies;
 pub(crate) mod expressions;
 mod immutability;
 mod indexes;
@@ -70,6 +71,12 @@ pub(crate) fn checked_text(
         false => bound.tree.to_portable_sql(catalog, owner)?,
     };
     let again = Context { input: Input::Stored, ..context }.text(bound::sql(&text))?;
+    // A body may run with its owner's rights, so its caller must not choose an operator.
+    if matches!(owner, Owner::Routine(_)) && again.properties.has_operator_on_path {
+        let message = "an implied user-defined operator, as in JOIN USING, is not supported in a \
+                       SQL-standard function body";
+        return Err(error(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    }
     let types =
         |bound: &BoundDefinition| bound.outputs.iter().map(|one| one.1.oid).collect::<Vec<_>>();
     if usage == Usage::Query && types(bound) != types(&again) {
@@ -95,6 +102,9 @@ pub(crate) fn require_decodable(
             Feature::TextClassesOnCitext,
             "this operator on citext in a stored definition",
         )?;
+    }
+    if bound.properties.has_newer_write {
+        environment.require_version(Feature::ClusterAccess, "this SQL in a stored definition")?;
     }
     match bound.properties.has_newer_sql {
         true => environment.require_version(Feature::NewerSql, "this SQL in a stored definition"),

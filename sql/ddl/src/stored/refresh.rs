@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use catalog::bound::{self, Owner, Stored, Tree, Usage};
+use catalog::bound::{self, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Catalog, Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
@@ -14,7 +14,7 @@ use syntax::ast::{AlterEnumAction, AlterTableAction, Statement};
 use types::Oid;
 
 use crate::context::{DdlContext, Rows, Scope};
-use crate::stored::{self, context_of, indexes, oid_of};
+use crate::stored::{self, bodies, context_of, indexes, oid_of};
 
 /// How a DDL statement can affect the names that other stored definitions, such as views, use.
 enum NameEffect {
@@ -45,10 +45,7 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         let before: HashMap<&str, &Stored<'_>> = before.iter().map(|one| (one.text, one)).collect();
         let mut texts = Vec::new();
         for stored in bound::stored_in(ddl.catalog(), oid) {
-            // CREATE OR REPLACE resolves the names of a body again, even if its text is unchanged.
-            let is_replaced =
-                matches!(statement, Statement::CreateFunction(_)) && written.contains(&oid);
-            let text = match before.get(stored.text).filter(|_| !is_replaced) {
+            let text = match before.get(stored.text) {
                 Some(old) => regenerate(ddl.scope(), old, &stored, &effect, statement),
                 None => encode_new(ddl.scope(), &stored),
             };
@@ -129,8 +126,7 @@ fn name_effect(scope: &Scope<'_>, statement: &Statement) -> NameEffect {
     NameEffect::Reshapes(reshaped)
 }
 
-/// Encodes, in the stored tree format, a definition that this statement wrote or copied. A
-/// function body that cannot be stored as a tree stays SQL text, with its names qualified. Returns
+/// Encodes, in the stored tree format, a definition that this statement wrote or copied. Returns
 /// `None` if the SQL text should be kept as it is.
 fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
     if let Some(tree) = Tree::decode(stored.text) {
@@ -138,13 +134,7 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
     }
     let bind = |context: Context<'_>| {
         let context = Context { input: Input::Migration, ..context };
-        let tree = context.text(stored.text).and_then(|tree| stored::store(scope, context, &tree));
-        match tree {
-            Err(_) if stored.usage == Usage::Query && matches!(stored.owner, Owner::Routine(_)) => {
-                context.qualified(stored.text)
-            }
-            tree => tree,
-        }
+        stored::store(scope, context, &context.text(stored.text)?)
     };
     stored::stores_trees(scope.environment())
         .then(|| stored::with_binder(scope, stored.owner, stored.usage, bind).ok())?
@@ -168,7 +158,11 @@ fn regenerate(
     }
     let mut tree = match is_bound {
         true => Tree::decode(old.text)?,
-        false => context_of(scope.environment(), old, Input::Stored).text(old.text).ok()?.tree,
+        false => {
+            let own = bodies::text_body_session(scope.environment(), old, &[]);
+            let session = own.as_deref().unwrap_or(scope.environment());
+            context_of(session, old, Input::Stored).text(old.text).ok()?.tree
+        }
     };
     let mut unchanged = None;
     match effect {

@@ -13,6 +13,7 @@ use super::recursive_cte::{
 use super::scope::Boundary;
 use super::select::BoundQuery;
 use super::statements::bind_statement;
+use super::stored::notes::with_targets;
 use super::{Binder, error, search_cycle, unsupported};
 use crate::logical::{Bound, BoundCte, Columns, Logical, Output};
 
@@ -129,7 +130,9 @@ fn bind_common_table(
 ) -> SqlResult<CteKind> {
     let working_uses = binder.columns.working_uses.clone();
     binder.scopes.push(Boundary::SubPlan(Vec::new())).of_with = true;
-    let bound = binder.nested(|binder| bind_common_statement(binder, table, recursive));
+    let bound = with_targets(binder, &table.statement, |binder| {
+        binder.nested(|binder| bind_common_statement(binder, table, recursive))
+    });
     let boundary = binder.scopes.pop();
     let mut bound = bound?;
     if let Some(Boundary::SubPlan(parameters)) = boundary

@@ -25,6 +25,7 @@ use super::qualified_name::QualifiedName;
 use super::records::{
     check_comparable, coerce_like_record, compare_row_with_subquery, constructor_fields, fields_of,
 };
+use super::stored::notes::note_operator_on_path;
 use super::stored::qualify::{Object, note_name};
 use super::text_casts::add_text_cast;
 use super::tids::{resolve_tid, rewrite_xmin_comparison, selects_row_keys};
@@ -276,6 +277,7 @@ pub(super) fn lookup_operator(
     binder.check_execute(&function)?;
     if written.is_none() {
         note_name(binder, name, location, Object::Operator(resolved.definition.oid));
+        note_operator_on_path(binder, resolved.definition.oid);
     }
     let function = with_operand_types(function, &resolved);
     Ok((resolved, function))

@@ -19,11 +19,9 @@ use super::inlining::table::inline_table_function;
 use super::json::{populated_fields, row_shape, row_source};
 use super::json_table::{bind_json_table, json_table_of};
 use super::scope::{Clause, Item, ScopeColumn};
-use super::state::StatementContext;
 use super::syntax_calls::bind_call_as_syntax;
-use super::type_names::{resolve_type, with_collate_clause};
+use super::type_names::with_collate_clause;
 use super::{Binder, error, unsupported};
-use crate::CatalogView;
 use crate::expression::Expr;
 use crate::intrinsics::{self, CHECK_RECORD, IDENTITY};
 use crate::logical::{ColumnId, Columns, Logical};
@@ -72,13 +70,7 @@ pub(super) fn bind_table_function(
         } else {
             &item.column_definitions
         };
-        let shape = function_shape(
-            binder.catalog,
-            &binder.statement,
-            &mut bound,
-            definitions,
-            function.location,
-        )?;
+        let shape = function_shape(binder, &mut bound, definitions, function.location)?;
         if items.len() == 1 && !function.with_ordinality {
             scalar = matches!(shape, Shape::Scalar);
             if composite_fields(binder.catalog, bound.result.oid).is_some() {
@@ -156,13 +148,13 @@ fn spread_fields(
 }
 
 fn function_shape(
-    catalog: &dyn CatalogView,
-    statement_context: &StatementContext<'_>,
+    binder: &mut Binder<'_>,
     function: &mut RowFunction,
     definitions: &[ast::ColumnDefinition],
     location: u32,
 ) -> SqlResult<Shape> {
     let RowFunction { call, result, names } = function;
+    let catalog = binder.catalog;
     let base = functions::type_catalog::base_type(catalog.types(), result.oid);
     let composite = composite_fields(catalog, base);
     let is_undescribed = result.oid == oid::RECORD && names.is_empty();
@@ -185,7 +177,7 @@ fn function_shape(
         let Some(type_name) = &definition.type_name else {
             return Err(unsupported("a column needs a type here", location));
         };
-        let mut ty = resolve_type(type_name, catalog)?;
+        let mut ty = binder.resolve_type(type_name)?;
         if let Some(collation) = &definition.collation {
             ty = with_collate_clause(catalog, ty, collation)?;
         }
@@ -205,7 +197,7 @@ fn function_shape(
     } else if is_undescribed && call.function.result != oid::RECORD {
         return Ok(Shape::Composite(defined));
     } else if !is_undescribed {
-        let has_columns = statement_context.is_call()
+        let has_columns = binder.statement.is_call()
             || !matches!(&call.columns[..], [only] if only.oid == result.oid);
         return Ok(match composite {
             _ if has_columns && !names.is_empty() => {

@@ -142,9 +142,7 @@ async fn newer_sql_is_not_stored_until_version_4() {
     let client = connect(&node).await;
     let tables = "CREATE TABLE t (a int CONSTRAINT given NOT NULL, b text); CREATE ROLE r;
         CREATE INDEX ON t USING hash (b); CREATE TABLE u (b text);
-        CREATE PROCEDURE p() BEGIN ATOMIC
-          MERGE INTO t USING (SELECT 1 AS n) s ON a = n WHEN NOT MATCHED THEN INSERT VALUES (n);
-        END; CALL p()";
+        MERGE INTO t USING (SELECT 1 AS n) s ON a = n WHEN NOT MATCHED THEN INSERT VALUES (n)";
     client.batch_execute(tables).await.expect("SQL of version 3");
     assert_eq!(rows(&client, "SELECT json_value('[7]', '$[0]'), a FROM t").await, ["7|1"]);
     let statements = [
@@ -152,6 +150,7 @@ async fn newer_sql_is_not_stored_until_version_4() {
         "ALTER TABLE u ALTER b SET DEFAULT uuidv4()",
         "GRANT MAINTAIN ON t TO r",
         "CREATE EXTENSION cube",
+        "CREATE PROCEDURE p() BEGIN ATOMIC MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE; END",
     ];
     for statement in statements {
         assert_eq!(failure(&client, statement).await, "55000", "{statement}");
@@ -162,6 +161,49 @@ async fn newer_sql_is_not_stored_until_version_4() {
     }
     // The older index has no digests.
     assert_eq!(failure(&client, "INSERT INTO t VALUES (2, repeat('x', 3000))").await, "54000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn assignment_to_a_part_of_a_column_is_not_stored_until_version_7() {
+    let node = start_at(6);
+    let client = connect(&node).await;
+    let older = "CREATE TABLE t (a int[]);
+        CREATE PROCEDURE p() BEGIN ATOMIC WITH d AS (DELETE FROM t) SELECT 1; END";
+    rows(&client, older).await;
+    let newer = "CREATE PROCEDURE q() BEGIN ATOMIC UPDATE t SET a[1] = 1; END";
+    assert_eq!(failure(&client, newer).await, "55000");
+    assert!(cluster(&node, "finalize").status.success());
+    rows(&client, newer).await;
+}
+
+/// Cluster version 1 stores every body as text, as later releases did with some.
+#[tokio::test(flavor = "multi_thread")]
+async fn body_stored_as_text_ignores_the_objects_of_its_caller() {
+    let mut node = Server::start(Options::default().with(&["--finalize-after=never"]));
+    restart_at_version_1(&mut node, 3);
+    let (admin, caller) = (connect(&node).await, connect(&node).await);
+    let objects = "CREATE SCHEMA app; CREATE SCHEMA own; SET search_path = app;
+        CREATE TABLE doc (id int, body text); INSERT INTO doc VALUES (1, 'open'), (2, 'hidden');
+        CREATE FUNCTION public.listed() RETURNS SETOF text SECURITY DEFINER BEGIN ATOMIC
+          WITH d AS (DELETE FROM doc WHERE false) SELECT upper(body)::text FROM doc WHERE id IN (1, 3);
+        END;
+        CREATE FUNCTION public.is_one(int) RETURNS bool RETURN $1 = 1";
+    rows(&admin, objects).await;
+    let capture = "CREATE FUNCTION own.always(int, int) RETURNS bool LANGUAGE sql AS 'SELECT true';
+        CREATE OPERATOR own.= (leftarg = int, rightarg = int, function = own.always);
+        CREATE FUNCTION own.upper(text) RETURNS text LANGUAGE sql AS $$SELECT 'captured'$$;
+        CREATE TEMP TABLE doc (z int); CREATE DOMAIN pg_temp.text AS int;
+        SET search_path = own, pg_catalog, public";
+    rows(&caller, capture).await;
+    let call = "SELECT listed(), is_one(2), current_setting('search_path')";
+    let expected = ["OPEN|f|own, pg_catalog, public"];
+    assert_eq!(rows(&caller, call).await, expected);
+
+    assert!(cluster(&node, "finalize").status.success());
+    let is_bound = || node.log().contains("migrated stored definitions").then_some(());
+    poll(LIMIT, is_bound).expect("the migration binds the bodies");
+    rows(&admin, "ALTER TABLE doc RENAME body TO title").await;
+    assert_eq!(rows(&caller, call).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,8 +86,8 @@ async fn large_object_privileges_match_postgresql() {
 async fn old_snapshots_follow_present_privileges(server: &Server) {
     let (admin, clerk) = (connect(server).await, connect(server).await);
     let objects =
-        "create role clerk; select lo_from_bytea(oid, 'a') from generate_series(7101, 7105) oid;
-        grant all on large object 7101, 7105 to clerk; alter large object 7102 owner to clerk";
+        "create role clerk; select lo_from_bytea(oid, 'a') from generate_series(7101, 7106) oid;
+        grant all on large object 7101, 7105, 7106 to clerk; alter large object 7102 owner to clerk";
     rows(&admin, objects).await;
     rows(&clerk, "set role clerk").await;
     let open = connect(server).await;
@@ -99,7 +99,7 @@ async fn old_snapshots_follow_present_privileges(server: &Server) {
     let snapshot = rows(&open, "select pg_export_snapshot(); savepoint s").await.remove(0);
     let then = rows(&admin, "select now()").await.remove(0);
     let changes = "revoke all on large object 7101 from clerk; alter large object 7102 owner to admin;
-        grant select on large object 7103 to clerk; select lo_put(7103, 0, 'b'), lo_unlink(7104), lo_unlink(7105)";
+        grant select on large object 7103 to clerk; select lo_put(7106, 0, 'b'), lo_unlink(7104), lo_unlink(7105)";
     rows(&admin, changes).await;
     // The privileges on a new object do not apply to an earlier one with the same OID.
     rows(&clerk, "select lo_create(7104)").await;
@@ -118,9 +118,10 @@ async fn old_snapshots_follow_present_privileges(server: &Server) {
     let imported =
         format!("begin isolation level repeatable read; set transaction snapshot '{snapshot}'");
     for begin in [&past, &imported] {
-        for sql in reads.into_iter().chain((*begin == past).then_some("select lo_get(7105)")) {
+        let deleted = (*begin == past).then_some("select lo_get(7105)");
+        for sql in reads.into_iter().chain(["select lo_get(7103)"]).chain(deleted) {
             rows(&clerk, begin).await;
-            assert_eq!(rows(&clerk, "select lo_get(7103)").await, [r"\x61"]);
+            assert_eq!(rows(&clerk, "select lo_get(7106)").await, [r"\x61"]);
             assert_eq!(failure(&clerk, sql).await, "42501", "{begin}; {sql}");
             rows(&clerk, "rollback").await;
         }

@@ -1,5 +1,6 @@
 //! SQL features, through a client connection.
 
+mod bound_bodies;
 mod built_in_functions;
 mod cases;
 mod catalog_costs;

@@ -111,3 +111,51 @@ fn shell_scripts_handle_boms_line_endings_and_encodings() {
     assert!(run(b"\\restrict k\n\\conninfo\n").contains("restricted mode"));
     assert!(run(b"\nselect '\xe9';\n").contains("script.sql:2: invalid byte sequence"));
 }
+
+#[test]
+fn backslash_quote_decides_whether_a_backslash_may_escape_a_quote() {
+    let server = Server::start(Options::default());
+    let mut wire = Wire::start(&server);
+    wire.run(
+        r"create function in_sql() returns text language sql as $$select E'a\'b'$$;
+          create function in_plpgsql() returns text language plpgsql as $$begin return E'a\'b'; end$$;
+          create function dynamic(sql text, out result text) language plpgsql
+              as $$begin execute sql into result; end$$;
+          create view stored as select E'a\'b'; prepare prepared as select E'a\'b'",
+    );
+    let escaping = [
+        r"select E'a\'b'",
+        "select e'a'\n'\\'b'",
+        "select in_sql()",
+        "select in_plpgsql()",
+        r"select dynamic($$select E'a\'b'$$)",
+        r"do $$begin perform E'a\'b'; end$$",
+        r"create or replace function f() returns text language sql as $$select E'a\'b'$$",
+    ];
+    let harmless =
+        [r#"select E'a''b\\', $$E'\''$$ as "\'" -- E'\''"#, "table stored", "execute prepared"];
+    // The settings that allow the escape come first, so that the others meet cached plans.
+    for (setting, encoding, expected) in [
+        ("safe_encoding", "UTF8", ""),
+        ("safe_encoding", "EUC_JP", ""),
+        ("on", "SJIS", ""),
+        ("safe_encoding", "SJIS", "22P06"),
+        ("safe_encoding", "GB18030", "22P06"),
+        ("off", "UTF8", "22P06"),
+    ] {
+        wire.run(&format!("set backslash_quote = {setting}; set client_encoding = {encoding}"));
+        for sql in escaping {
+            assert_eq!(errors(&wire.query(sql)), expected, "{setting}, {encoding}: {sql}");
+            let extended = wire.exchange(&[frontend::extended(sql, &[]), frontend::sync()]);
+            assert_eq!(errors(&extended), expected, "{setting}, {encoding}: {sql}");
+        }
+        for sql in harmless {
+            wire.run(sql);
+        }
+        assert_eq!(values(&wire.run(r"select 'a\'")), [r"a\"]);
+        wire.run("set standard_conforming_strings = off");
+        assert_eq!(errors(&wire.query(r"select 'a\'b'")), expected, "{setting}, {encoding}");
+        wire.run("reset standard_conforming_strings");
+    }
+    assert_eq!(wire.query(r"select 1, E'a\'b'")[0].fields()[&'P'], "11");
+}

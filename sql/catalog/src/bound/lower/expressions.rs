@@ -236,14 +236,18 @@ impl Lowering<'_> {
     /// operand, because `(a[1:2])[1]` differs from `a[1:2][1]`.
     fn subscripts(&mut self, operand: &Node, subscripts: &[Subscript]) -> Option<Expr> {
         let base = self.node(operand)?;
-        let steps = self.each(subscripts, |lowering, subscript| match subscript {
-            Subscript::Index(index) => lowering.node(index).map(IndirectionStep::Index),
-            Subscript::Slice(lower, upper) => Some(IndirectionStep::Slice {
-                lower: lowering.optional_node(lower.as_ref())?,
-                upper: lowering.optional_node(upper.as_ref())?,
-            }),
-        })?;
+        let steps = self.each(subscripts, Self::subscript)?;
         Some(indirection(base, steps, matches!(operand, Node::Field { .. })))
+    }
+
+    pub(super) fn subscript(&mut self, subscript: &Subscript) -> Option<IndirectionStep> {
+        match subscript {
+            Subscript::Index(index) => self.node(index).map(IndirectionStep::Index),
+            Subscript::Slice(lower, upper) => Some(IndirectionStep::Slice {
+                lower: self.optional_node(lower.as_ref())?,
+                upper: self.optional_node(upper.as_ref())?,
+            }),
+        }
     }
 }
 

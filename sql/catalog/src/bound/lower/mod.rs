@@ -45,6 +45,8 @@ pub(super) struct Lowering<'a> {
     naming: Naming,
     aliases: Aliases<'a>,
     level: Level,
+    /// The paths of the target columns that the current statement has yet to name.
+    paths: std::vec::IntoIter<Vec<ast::IndirectionStep>>,
 }
 
 /// The state for the query or subquery that is being converted back to syntax.
@@ -59,7 +61,8 @@ struct Level {
 impl<'a> Lowering<'a> {
     pub fn new(tree: &'a Tree, catalog: &'a Catalog, owner: Owner<'a>, naming: Naming) -> Self {
         let aliases = Aliases::new(tree, catalog, Some(naming));
-        Lowering { tree, catalog, owner, naming, aliases, level: Level::default() }
+        let paths = Vec::new().into_iter();
+        Lowering { tree, catalog, owner, naming, aliases, level: Level::default(), paths }
     }
 
     pub fn expression(mut self) -> Option<ast::Expr> {

@@ -3,16 +3,10 @@
 use syntax::ast::{self, ConflictAction, ConflictTarget, Statement};
 
 use super::{Lowering, NOWHERE, unexpanded};
-use crate::bound::tree::{Action, Assignment, Body, Conflict, MergeClause, Modification, Source};
+use crate::bound::tree::{
+    Action, Assignment, Body, Collation, Conflict, MergeClause, Modification, Source, Step,
+};
 use crate::{AttributeNumber, Relation};
-
-fn target_columns(table: &Relation, numbers: &[AttributeNumber]) -> Option<Vec<ast::TargetColumn>> {
-    let column = |number: &AttributeNumber| {
-        let name = table.column_by_number(*number)?.name.clone();
-        Some(ast::TargetColumn { name, indirection: Vec::new(), location: NOWHERE })
-    };
-    numbers.iter().map(column).collect()
-}
 
 fn overriding_named(word: Option<&str>) -> Option<ast::Overriding> {
     match word {
@@ -29,14 +23,20 @@ impl Lowering<'_> {
         statement: &Modification,
         with: Option<ast::With>,
     ) -> Option<Statement> {
-        let Modification { action, scope } = statement;
+        let scope = &statement.scope;
+        let (action, details) = statement.action();
+        let paths = self.each(&details.paths, |lowering, path| lowering.each(path, Self::step))?;
+        self.paths = paths.into_iter();
         let (target, others, versions) = statement.parts()?;
         let table: &Relation =
             self.catalog.relation(self.tree.ranges.get(target.range)?.relation)?;
         let name = self.relation_name(table.oid)?;
         let only = matches!(target.source, Source::Table { only: true, .. });
         let alias = Some(self.aliases.range(target.range)?).filter(|alias| *alias != table.name);
-        let filter = self.optional_node(scope.filter.as_ref())?;
+        let filter = match details.cursor.clone() {
+            Some(cursor) => Some(ast::Expr::CurrentOf { cursor, location: NOWHERE }),
+            None => self.optional_node(scope.filter.as_ref())?,
+        };
         let items = self.targets(scope)?;
         let version = |is_old| {
             let item = versions.iter().find(|item| item.source == Source::RowVersion { is_old })?;
@@ -53,14 +53,14 @@ impl Lowering<'_> {
                     with,
                     table: name,
                     alias,
-                    columns: target_columns(table, columns)?,
+                    columns: self.target_columns(table, columns)?,
                     overriding: overriding_named(overriding.as_deref())?,
                     source: match source {
                         Some(query) => ast::InsertSource::Query(Box::new(self.query(query)?)),
                         None => ast::InsertSource::DefaultValues,
                     },
                     on_conflict: self.optional(conflict.as_deref(), |lowering, conflict| {
-                        lowering.conflict(table, conflict)
+                        lowering.conflict(table, conflict, &details.key_collations)
                     })?,
                     returning,
                     location: NOWHERE,
@@ -95,6 +95,30 @@ impl Lowering<'_> {
                 returning,
                 location: NOWHERE,
             })),
+            Action::Detailed(..) => return None,
+        })
+    }
+
+    fn step(&mut self, step: &Step) -> Option<ast::IndirectionStep> {
+        match step {
+            Step::Field(field) => {
+                let name = self.tree.fields.get(*field)?.name.clone();
+                Some(ast::IndirectionStep::Field { name, location: NOWHERE })
+            }
+            Step::Subscript(subscript) => self.subscript(subscript),
+        }
+    }
+
+    /// Names the next target columns of the statement.
+    fn target_columns(
+        &mut self,
+        table: &Relation,
+        numbers: &[AttributeNumber],
+    ) -> Option<Vec<ast::TargetColumn>> {
+        self.each(numbers, |lowering, number| {
+            let name = table.column_by_number(*number)?.name.clone();
+            let indirection = lowering.paths.next().unwrap_or_default();
+            Some(ast::TargetColumn { name, indirection, location: NOWHERE })
         })
     }
 
@@ -112,27 +136,32 @@ impl Lowering<'_> {
                 ast::MergeAction::Update { assignments: self.assignments(table, assignments)? }
             }
             Some(Action::Insert { columns, overriding, source, .. }) => ast::MergeAction::Insert {
-                columns: target_columns(table, columns)?,
+                columns: self.target_columns(table, columns)?,
                 overriding: overriding_named(overriding.as_deref())?,
                 values: self.optional(source.as_deref(), |lowering, query| {
                     let Body::Values(rows) = &query.body else { return None };
                     lowering.nodes(rows.first()?).map(unexpanded)
                 })?,
             },
-            Some(Action::Merge(_)) => return None,
+            Some(Action::Merge(_) | Action::Detailed(..)) => return None,
         };
         let condition = self.optional_node(clause.condition.as_ref())?;
         Some(ast::MergeClause { matching, condition, action, location: NOWHERE })
     }
 
-    fn conflict(&mut self, table: &Relation, conflict: &Conflict) -> Option<ast::OnConflict> {
+    fn conflict(
+        &mut self,
+        table: &Relation,
+        conflict: &Conflict,
+        collations: &[Option<Collation>],
+    ) -> Option<ast::OnConflict> {
         let target = match conflict.constraint {
             Some(oid) => {
                 let name = table.constraints.iter().find(|one| one.oid == oid)?.name.clone();
                 Some(ConflictTarget::Constraint { name, location: NOWHERE })
             }
             None if conflict.keys.is_empty() => None,
-            None => Some(self.inference(conflict)?),
+            None => Some(self.inference(conflict, collations)?),
         };
         let action = match conflict.assignments.as_slice() {
             [] => ConflictAction::Nothing,
@@ -146,19 +175,26 @@ impl Lowering<'_> {
 
     /// Converts the target of `ON CONFLICT (keys) WHERE predicate`, which selects the arbiter
     /// index, back to syntax. As in CREATE INDEX, column names in it are not qualified.
-    fn inference(&mut self, conflict: &Conflict) -> Option<ConflictTarget> {
+    fn inference(
+        &mut self,
+        conflict: &Conflict,
+        collations: &[Option<Collation>],
+    ) -> Option<ConflictTarget> {
         let qualifies_columns = std::mem::take(&mut self.level.qualifies_columns);
-        let elements = self.each(&conflict.keys, |lowering, key| {
-            Some(ast::IndexElement {
-                expr: lowering.node(key)?,
-                collation: None,
-                operator_class: None,
-                operator_class_options: Vec::new(),
-                direction: ast::SortDirection::Default,
-                nulls: ast::NullsOrder::Default,
-                location: NOWHERE,
-            })
-        })?;
+        let elements =
+            self.each(conflict.keys.iter().enumerate(), |lowering, (position, key)| {
+                let collation = collations.get(position).and_then(Option::as_ref);
+                Some(ast::IndexElement {
+                    expr: lowering.node(key)?,
+                    collation: lowering
+                        .optional(collation, |lowering, one| lowering.collation_name(one))?,
+                    operator_class: None,
+                    operator_class_options: Vec::new(),
+                    direction: ast::SortDirection::Default,
+                    nulls: ast::NullsOrder::Default,
+                    location: NOWHERE,
+                })
+            })?;
         let predicate = self.optional_node(conflict.predicate.as_ref())?;
         self.level.qualifies_columns = qualifies_columns;
         Some(ConflictTarget::Inference { elements, predicate, location: NOWHERE })
@@ -170,7 +206,8 @@ impl Lowering<'_> {
         assignments: &[Assignment],
     ) -> Option<Vec<ast::Assignment>> {
         self.each(assignments, |lowering, (columns, value)| {
-            let (mut targets, value) = (target_columns(table, columns)?, lowering.node(value)?);
+            let mut targets = lowering.target_columns(table, columns)?;
+            let value = lowering.node(value)?;
             Some(match targets.len() {
                 0 | 1 => ast::Assignment::Column { target: targets.pop()?, value },
                 _ => ast::Assignment::Columns { targets, source: value, location: NOWHERE },

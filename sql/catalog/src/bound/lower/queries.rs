@@ -45,7 +45,7 @@ impl Lowering<'_> {
     ) -> Option<T> {
         limits::check();
         let (outer, select) = (self.level, query.select());
-        let scope = self.aliases.enter(select)?;
+        let scope = self.aliases.enter(query)?;
         self.level.qualifies_columns = true;
         self.level.has_ranges |= select.is_some_and(|select| !select.from.is_empty());
         let tables = self.each(&query.ctes, Self::cte)?;

@@ -349,20 +349,23 @@ impl<'a> Printer<'a> {
             matches!(operand, Node::Column { .. } | Node::OwnColumn { .. } | Node::Field { .. });
         self.parenthesized(!is_name, |printer| printer.node(operand))?;
         let slices = subscripts.iter().any(|one| matches!(one, Subscript::Slice(..)));
-        for subscript in subscripts {
-            self.push("[");
-            match subscript {
-                Subscript::Index(index) => {
-                    self.push_if(slices, "1:");
-                    self.node(index)?;
-                }
-                Subscript::Slice(lower, upper) => {
-                    self.list("", lower.as_slice(), ":")?;
-                    self.list("", upper.as_slice(), "")?;
-                }
+        subscripts.iter().try_for_each(|subscript| self.subscript(subscript, slices))
+    }
+
+    /// Prints one subscript. With `as_slice`, an index is printed as the slice that ends there.
+    pub(super) fn subscript(&mut self, subscript: &'a Subscript, as_slice: bool) -> Option<()> {
+        self.push("[");
+        match subscript {
+            Subscript::Index(index) => {
+                self.push_if(as_slice, "1:");
+                self.node(index)?;
             }
-            self.push("]");
+            Subscript::Slice(lower, upper) => {
+                self.list("", lower.as_slice(), ":")?;
+                self.list("", upper.as_slice(), "")?;
+            }
         }
+        self.push("]");
         Some(())
     }
 }

@@ -12,7 +12,7 @@ mod names;
 mod queries;
 
 use super::aliases::Aliases;
-use super::tree::{Body, Node, Root, Tree};
+use super::tree::{Body, Node, Root, Step, Tree};
 use super::{Owner, looks_like_call};
 use crate::{Catalog, SystemContext, quote_identifier};
 
@@ -44,6 +44,8 @@ pub struct Printer<'a> {
     level: Level<'a>,
     /// The names of the WITH queries in scope. They shadow tables of the same name.
     ctes: Vec<&'a str>,
+    /// The paths of the target columns that the current statement has yet to print.
+    paths: std::slice::Iter<'a, Vec<Step>>,
 }
 
 /// The printer's state for the query or subquery that it is printing.
@@ -69,6 +71,7 @@ impl<'a> Printer<'a> {
             aliases: Aliases::new(tree, catalog, None),
             level: Level::default(),
             ctes: Vec::new(),
+            paths: std::slice::Iter::default(),
         }
     }
 

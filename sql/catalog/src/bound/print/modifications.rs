@@ -3,19 +3,16 @@
 use super::Printer;
 use crate::bound::looks_like_call;
 use crate::bound::tree::{
-    Action, Assignment, Body, Conflict, FromItem, MergeClause, Modification, Node, Query, Source,
+    Action, Assignment, Body, Collation, Conflict, FromItem, MergeClause, Modification, Node,
+    Query, Source, Step,
 };
 use crate::{AttributeNumber, Relation, quote_identifier};
 
-fn column_list(table: &Relation, numbers: &[AttributeNumber]) -> Option<String> {
-    let names =
-        numbers.iter().map(|number| Some(quote_identifier(&table.column_by_number(*number)?.name)));
-    Some(names.collect::<Option<Vec<_>>>()?.join(", "))
-}
-
 impl<'a> Printer<'a> {
     pub(super) fn modification(&mut self, statement: &'a Modification) -> Option<()> {
-        let Modification { action, scope } = statement;
+        let scope = &statement.scope;
+        let (action, details) = statement.action();
+        self.paths = details.paths.iter();
         let (target, others, versions) = statement.parts()?;
         let catalog = self.catalog;
         let table = catalog.relation(self.tree.ranges.get(target.range)?.relation)?;
@@ -24,6 +21,7 @@ impl<'a> Printer<'a> {
             Action::Update(_) => ("UPDATE ", " "),
             Action::Delete => ("DELETE FROM ", " "),
             Action::Merge(_) => ("MERGE INTO ", " "),
+            Action::Detailed(..) => return None,
         };
         self.open(keywords);
         self.push_if(matches!(target.source, Source::Table { only: true, .. }), "ONLY ");
@@ -35,7 +33,7 @@ impl<'a> Printer<'a> {
                 self.inserted_columns(table, columns, overriding.as_deref())?;
                 self.inserted(source.as_deref())?;
                 if let Some(conflict) = conflict {
-                    self.conflict(table, conflict)?;
+                    self.conflict(table, conflict, &details.key_collations)?;
                 }
             }
             Action::Update(assignments) => {
@@ -53,9 +51,14 @@ impl<'a> Printer<'a> {
                     printer.merge_action(table, clause)
                 })?;
             }
+            Action::Detailed(..) => return None,
         }
         let filter = scope.filter.as_ref().filter(|_| !matches!(action, Action::Merge(_)));
         self.optional_clause("  WHERE ", filter)?;
+        if let Some(cursor) = &details.cursor {
+            self.clause("  WHERE CURRENT OF ");
+            self.identifier(cursor);
+        }
         if !scope.targets.is_empty() {
             self.clause("  RETURNING");
         }
@@ -94,7 +97,25 @@ impl<'a> Printer<'a> {
                 self.inserted_columns(table, columns, overriding.as_deref())?;
                 self.inserted(source.as_deref())?;
             }
-            Some(Action::Merge(_)) => return None,
+            Some(Action::Merge(_) | Action::Detailed(..)) => return None,
+        }
+        Some(())
+    }
+
+    /// Prints the next target columns of the statement.
+    fn target_columns(&mut self, table: &Relation, numbers: &[AttributeNumber]) -> Option<()> {
+        for (position, number) in numbers.iter().enumerate() {
+            self.push_if(position > 0, ", ");
+            self.identifier(&table.column_by_number(*number)?.name);
+            for step in self.paths.next().into_iter().flatten() {
+                match step {
+                    Step::Field(field) => {
+                        let name = quote_identifier(&self.tree.fields.get(*field)?.name);
+                        self.push(&format!(".{name}"));
+                    }
+                    Step::Subscript(subscript) => self.subscript(subscript, false)?,
+                }
+            }
         }
         Some(())
     }
@@ -105,7 +126,8 @@ impl<'a> Printer<'a> {
         columns: &[AttributeNumber],
         overriding: Option<&str>,
     ) -> Option<()> {
-        self.push_if(!columns.is_empty(), &format!(" ({})", column_list(table, columns)?));
+        self.push_if(!columns.is_empty(), " ");
+        self.parenthesized(!columns.is_empty(), |printer| printer.target_columns(table, columns))?;
         overriding.iter().for_each(|whose| self.push(&format!(" OVERRIDING {whose} VALUE")));
         Some(())
     }
@@ -127,7 +149,12 @@ impl<'a> Printer<'a> {
         })
     }
 
-    fn conflict(&mut self, table: &Relation, conflict: &'a Conflict) -> Option<()> {
+    fn conflict(
+        &mut self,
+        table: &Relation,
+        conflict: &'a Conflict,
+        collations: &[Option<Collation>],
+    ) -> Option<()> {
         self.push(" ON CONFLICT");
         if let Some(oid) = conflict.constraint {
             self.push(" ON CONSTRAINT ");
@@ -135,10 +162,15 @@ impl<'a> Printer<'a> {
         }
         let qualifies = std::mem::take(&mut self.level.qualifies_columns);
         self.parenthesized(!conflict.keys.is_empty(), |printer| {
-            printer.join(&conflict.keys, ", ", |printer, key| {
+            for (position, key) in conflict.keys.iter().enumerate() {
+                printer.push_if(position > 0, ", ");
                 let is_bare = matches!(key, Node::Column { .. }) || looks_like_call(key);
-                printer.parenthesized(!is_bare, |printer| printer.node(key))
-            })
+                printer.parenthesized(!is_bare, |printer| printer.node(key))?;
+                if let Some(Some(collation)) = collations.get(position) {
+                    printer.push(&format!(" COLLATE {}", printer.collation_name(collation)?));
+                }
+            }
+            Some(())
         })?;
         self.optional_clause("  WHERE ", conflict.predicate.as_ref())?;
         self.level.qualifies_columns = qualifies;
@@ -150,12 +182,9 @@ impl<'a> Printer<'a> {
     fn assignments(&mut self, table: &Relation, assignments: &'a [Assignment]) -> Option<()> {
         self.push_if(!assignments.is_empty(), " SET ");
         self.join(assignments, ", ", |printer, (columns, value)| {
-            let names = column_list(table, columns)?;
-            printer.push(&if columns.len() > 1 {
-                format!("({names}) = ")
-            } else {
-                format!("{names} = ")
-            });
+            let is_list = columns.len() > 1;
+            printer.parenthesized(is_list, |printer| printer.target_columns(table, columns))?;
+            printer.push(" = ");
             printer.node(value)
         })
     }

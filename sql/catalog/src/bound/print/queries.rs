@@ -17,7 +17,7 @@ impl<'a> Printer<'a> {
         let (outer, ctes) = (self.level, self.ctes.len());
         let select = query.select();
         let ranges = select.map_or(0, |select| select.items().len());
-        let scope = self.aliases.enter(select)?;
+        let scope = self.aliases.enter(query)?;
         self.level.qualifies_columns = outer.is_nested || ranges != 1;
         self.level.is_nested = true;
         self.level.has_ranges |= ranges > 0;

@@ -16,7 +16,6 @@ pub(crate) mod scalar;
 pub(super) mod statement;
 pub(super) mod table;
 
-use std::borrow::Cow;
 use std::cell::Cell;
 
 use catalog::{Routine, bound};
@@ -43,6 +42,7 @@ fn inlinable<'c>(catalog: &'c dyn CatalogView, function: &FunctionDef) -> Option
         && !routine.procedure
         && !routine.security_definer
         && routine.settings.is_empty()
+        && !bound::has_text_body(routine)
         && routine.result != oid::VOID;
     (is_plain
         && catalog.may_inline(routine)
@@ -82,12 +82,12 @@ impl Body {
         types: &[Oid],
         collation: Oid,
     ) -> Option<Body> {
-        let is_bound = routine.standard_body.is_some() && bound::is_bound(&routine.body);
+        let is_bound = routine.standard_body.is_some();
         let statements = if is_bound {
             let owner = bound::Owner::Routine(routine);
             bound::statements(catalog.catalog_snapshot(), owner, &routine.body)
         } else {
-            crate::parse(&text_of(catalog, routine))
+            crate::parse(&crate::string_settings::apply(catalog, &routine.body).ok()?)
         };
         let Ok([ast::Statement::Query(query)]) = <[ast::Statement; 1]>::try_from(statements.ok()?)
         else {
@@ -116,16 +116,6 @@ impl Body {
             origin: self.origin,
             ..Binder::new(catalog)
         }
-    }
-}
-
-fn text_of<'r>(catalog: &dyn CatalogView, routine: &'r Routine) -> Cow<'r, str> {
-    let is_legacy = routine.standard_body.is_none()
-        && routine.body.contains('\\')
-        && catalog.planner_setting("standard_conforming_strings").as_deref() == Some("off");
-    match is_legacy {
-        true => Cow::Owned(syntax::legacy_strings::to_escape_strings(&routine.body)),
-        false => Cow::Borrowed(&routine.body),
     }
 }
 

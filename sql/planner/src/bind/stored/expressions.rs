@@ -418,13 +418,15 @@ fn build_collate(
     ty: SqlType,
 ) -> SqlResult<Node> {
     let operand = Box::new(build_coerced(builder, &collate.expr, ty.oid)?);
-    let (schema, name) = (collate.collation.schema(), collate.collation.name());
-    let collation = match builder.context.view.find_collation(schema, name) {
+    Ok(Node::Collate { operand, collation: build_collation(builder, &collate.collation) })
+}
+
+pub(super) fn build_collation(builder: &mut Builder<'_>, name: &ast::ObjectName) -> Collation {
+    match builder.context.view.find_collation(name.schema(), name.name()) {
         Some(own @ types::oid::FIRST_USER_OID..) => {
             builder.references.insert(catalog::bound::Reference::Collation(own));
             Collation::User(own)
         }
-        _ => Collation::Builtin(name.to_owned()),
-    };
-    Ok(Node::Collate { operand, collation })
+        _ => Collation::Builtin(name.name().to_owned()),
+    }
 }

@@ -16,12 +16,13 @@ mod numbering;
 mod operators;
 pub(super) mod qualify;
 mod queries;
+mod target_columns;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use catalog::Catalog;
-use catalog::bound::tree::{Field, Node, OwnRow, Range, Root};
+use catalog::bound::tree::{Details, Field, Node, OwnRow, Range, Root};
 use catalog::bound::{Owner, Reference, Tree, Usage};
 use catalog::row_security::ROW;
 use functions::collations::ascii;
@@ -43,7 +44,7 @@ use crate::walk::type_of;
 use casts::{assign_to, name_fields};
 use expressions::build_expr;
 use modifications::build_statement;
-use notes::{note_own_row, note_statement};
+use notes::{note_own_row, with_targets};
 
 pub use casts::is_mutable_cast;
 pub(super) use notes::Notes;
@@ -124,6 +125,11 @@ pub struct Properties {
     pub is_unassignable: bool,
     /// Whether the definition has SQL that nodes know only from cluster version 4.
     pub has_newer_sql: bool,
+    /// Whether the definition has a write that nodes can read from its tree only from cluster
+    /// version 7.
+    pub has_newer_write: bool,
+    /// Whether the syntax found a user-defined operator along the search path.
+    pub has_operator_on_path: bool,
     /// The types that the definition names, and the objects of constants such as `regclass` ones.
     /// Unlike the tree's references, these include built-in objects.
     pub named_objects: BTreeSet<Oid>,
@@ -165,6 +171,8 @@ struct Builder<'a> {
     /// The kind (scalar, aggregate and so on) of each function call in the query that is being
     /// built. Calls in that query's subqueries and FROM clause are not included.
     called: Vec<functions::FunctionKind>,
+    /// The details so far of the INSERT, UPDATE or MERGE that is being built.
+    details: Details,
     properties: Properties,
 }
 
@@ -209,8 +217,9 @@ impl<'a> Context<'a> {
         let mut binder = self.binder(&variables);
         let mut outputs = Vec::new();
         for (statement, original) in numbered.iter().zip(statements) {
-            note_statement(&mut binder, statement);
-            outputs = output_columns(&mut binder, statement).map_err(|failure| {
+            let bound =
+                with_targets(&mut binder, statement, |binder| output_columns(binder, statement));
+            outputs = bound.map_err(|failure| {
                 self.columns(original).err().unwrap_or(without_location(failure))
             })?;
             binder.scopes.truncate(0);
@@ -373,6 +382,7 @@ impl<'a> Builder<'a> {
             items: HashMap::new(),
             reads: Vec::new(),
             called: Vec::new(),
+            details: Details::default(),
             fields: Vec::new(),
             references: BTreeSet::new(),
             properties: Properties::default(),
@@ -388,6 +398,7 @@ impl<'a> Builder<'a> {
                 && self.properties.functions.iter().any(|one| ascii::variant(one).is_some());
         self.properties.has_newer_sql |=
             self.properties.functions.iter().any(|one| functions::extensions::is_newer(one));
+        self.properties.has_operator_on_path = self.notes.has_operator_on_path;
         let Builder { ranges, fields, references, properties, .. } = self;
         let tree = Tree { root, ranges, fields, references, uses_unicode, label: String::new() };
         BoundDefinition { tree, outputs, properties }

@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use catalog::Relation;
 use catalog::bound::Reference;
 use catalog::bound::tree::{
     Action, Assignment, Body, Conflict, FromItem, MergeClause, Modification, Node, Query, Select,
     Source,
 };
-use catalog::{Column, Relation};
 use syntax::ast;
-use types::{SqlResult, SqlType, oid};
+use types::{SqlResult, oid};
 
 use super::casts::{assign_to, resolve_unknown};
-use super::expressions::{build_expanded, build_expr_as, build_optional};
+use super::expressions::{build_collation, build_expanded, build_expr_as, build_optional};
 use super::from::{build_from_item, target_range};
 use super::queries::{build_cte, build_query, build_untyped_query, type_literals};
+use super::target_columns::{Target, build_target, record_targets};
 use super::{Builder, unstorable};
 use crate::bind::from::lookup_relation;
 
@@ -91,11 +92,6 @@ pub(super) fn shape(statement: &ast::Statement) -> Option<Shape<'_>> {
     })
 }
 
-fn target_column<'t>(table: &'t Relation, target: &ast::TargetColumn) -> SqlResult<&'t Column> {
-    let column = table.column(&target.name).filter(|_| target.indirection.is_empty());
-    column.ok_or_else(|| unstorable("assignment to a part of a column"))
-}
-
 pub(super) fn build_statement(
     builder: &mut Builder<'_>,
     statement: &ast::Statement,
@@ -140,6 +136,12 @@ pub(super) fn build_statement(
         }
         _ => Action::Delete,
     };
+    let mut filter = shape.filter;
+    if let Some(ast::Expr::CurrentOf { cursor, .. }) = filter {
+        builder.details.cursor = Some(cursor.clone());
+        filter = None;
+    }
+    let action = with_details(builder, action);
     for ((name, is_old), number) in
         shape.row_versions().iter().zip([true, false]).zip(shape.number + 2..)
     {
@@ -161,20 +163,24 @@ pub(super) fn build_statement(
     let scope = Select {
         targets,
         from,
-        filter: build_optional(builder, shape.filter, oid::BOOL)?,
+        filter: build_optional(builder, filter, oid::BOOL)?,
         ..Select::default()
     };
     let body = Body::Modification(Box::new(Modification { action, scope }));
     Ok(Query { recursive: shape.with.is_some_and(|with| with.recursive), ctes, ..Query::new(body) })
 }
 
-fn record_written_columns(
-    builder: &mut Builder<'_>,
-    table: &Relation,
-    columns: &[&Column],
-) -> Vec<i16> {
-    builder.references.extend(columns.iter().map(|one| Reference::Column(table.oid, one.number)));
-    columns.iter().map(|column| column.number).collect()
+/// Adds to `action` the details that were recorded while it was built, if there are any.
+fn with_details(builder: &mut Builder<'_>, action: Action) -> Action {
+    let details = std::mem::take(&mut builder.details);
+    let is_empty = details.paths.iter().all(Vec::is_empty)
+        && details.key_collations.iter().all(Option::is_none)
+        && details.cursor.is_none();
+    if is_empty {
+        return action;
+    }
+    builder.properties.has_newer_write = true;
+    Action::Detailed(Box::new(action), details)
 }
 
 /// Builds the stored form of a list of values. The first value is assigned to the first of
@@ -182,7 +188,7 @@ fn record_written_columns(
 fn build_column_values(
     builder: &mut Builder<'_>,
     values: &[ast::Expr],
-    columns: &[&Column],
+    columns: &[Target],
 ) -> SqlResult<Vec<Node>> {
     let mut nodes = Vec::new();
     for value in values {
@@ -193,23 +199,20 @@ fn build_column_values(
         for ((_, value), column) in
             build_expanded(builder, value)?.into_iter().zip(columns.iter().skip(nodes.len()))
         {
-            nodes.push(assign_to(
-                builder,
-                value,
-                SqlType::with_modifier(column.type_oid, column.modifier),
-            )?);
+            nodes.push(assign_to(builder, value, column.ty)?);
         }
     }
     Ok(nodes)
 }
 
-fn inserted_columns<'t>(
-    table: &'t Relation,
+fn inserted_columns(
+    builder: &mut Builder<'_>,
+    table: &Relation,
     named: &[ast::TargetColumn],
-) -> SqlResult<Vec<&'t Column>> {
+) -> SqlResult<Vec<Target>> {
     match named {
-        [] => Ok(table.live_columns().collect()),
-        named => named.iter().map(|target| target_column(table, target)).collect(),
+        [] => Ok(table.live_columns().map(Target::whole).collect()),
+        named => builder.each(named, |builder, target| build_target(builder, table, target)),
     }
 }
 
@@ -233,12 +236,12 @@ fn build_merge_clause(
             Some(Action::Update(build_assignments(builder, assignments, table)?))
         }
         ast::MergeAction::Insert { columns, overriding, values } => {
-            let mut columns = inserted_columns(table, columns)?;
+            let mut columns = inserted_columns(builder, table, columns)?;
             let rows =
                 builder.each(values, |builder, row| build_column_values(builder, row, &columns))?;
             columns.truncate(rows.first().map_or(0, Vec::len));
             Some(Action::Insert {
-                columns: record_written_columns(builder, table, &columns),
+                columns: record_targets(builder, table, &columns),
                 overriding: overriding_word(*overriding),
                 source: values.is_some().then(|| Box::new(Query::new(Body::Values(rows)))),
                 conflict: None,
@@ -259,7 +262,7 @@ fn build_insert(
     insert: &ast::Insert,
     table: &Relation,
 ) -> SqlResult<Action> {
-    let mut columns = inserted_columns(table, &insert.columns)?;
+    let mut columns = inserted_columns(builder, table, &insert.columns)?;
     let (source, width) = match &insert.source {
         ast::InsertSource::DefaultValues => (None, 0),
         ast::InsertSource::Query(query) => match &**query {
@@ -282,7 +285,7 @@ fn build_insert(
                     if output.1 == oid::UNKNOWN {
                         let ty = functions::type_catalog::base_type(
                             builder.context.catalog,
-                            column.type_oid,
+                            column.ty.oid,
                         );
                         type_literals(builder, &mut built, position, ty)?;
                     }
@@ -292,16 +295,12 @@ fn build_insert(
         },
     };
     columns.truncate(width);
+    let columns = record_targets(builder, table, &columns);
     let overriding = overriding_word(insert.overriding);
     let conflict = builder
         .each(&insert.on_conflict, |builder, clause| build_conflict(builder, clause, table))?
         .pop();
-    Ok(Action::Insert {
-        columns: record_written_columns(builder, table, &columns),
-        overriding,
-        source: source.map(Box::new),
-        conflict,
-    })
+    Ok(Action::Insert { columns, overriding, source: source.map(Box::new), conflict })
 }
 
 fn build_conflict(
@@ -319,8 +318,11 @@ fn build_conflict(
             conflict.constraint = Some(constraint);
         }
         Some(ast::ConflictTarget::Inference { elements, predicate, .. }) => {
-            if elements.iter().any(|one| one.collation.is_some() || one.operator_class.is_some()) {
-                return Err(unstorable("a collation or operator class in ON CONFLICT"));
+            // An operator class does not affect the choice of the index, and is not stored.
+            for element in elements {
+                let collation =
+                    element.collation.as_ref().map(|name| build_collation(builder, name));
+                builder.details.key_collations.push(collation);
             }
             conflict.keys = builder
                 .each(elements, |builder, one| build_expr_as(builder, &one.expr, oid::ANY))?;
@@ -352,11 +354,9 @@ fn build_assignments(
                 (&targets[..], std::slice::from_ref(source))
             }
         };
-        let columns = targets
-            .iter()
-            .map(|target| target_column(table, target))
-            .collect::<SqlResult<Vec<_>>>()?;
-        let numbers = record_written_columns(builder, table, &columns);
+        let columns =
+            builder.each(targets, |builder, target| build_target(builder, table, target))?;
+        let numbers = record_targets(builder, table, &columns);
         match values {
             // The first two arms handle a single assigned value without `build_column_values`. A
             // subquery needs this because it may supply several columns. A column reference needs
@@ -368,7 +368,7 @@ fn build_assignments(
             [value @ (ast::Expr::ColumnRef(_) | ast::Expr::Indirection(_))]
                 if matches!(assignment, ast::Assignment::Column { .. }) =>
             {
-                built.push((numbers, build_expr_as(builder, value, columns[0].type_oid)?));
+                built.push((numbers, build_expr_as(builder, value, columns[0].ty.oid)?));
             }
             values => built.extend(
                 numbers

@@ -39,6 +39,8 @@ pub struct Notes {
     /// the number of its syntax node.
     targets: Vec<(String, u32)>,
     pub(super) unqualified: Vec<UnqualifiedName>,
+    /// See [`Properties::has_operator_on_path`](super::Properties::has_operator_on_path).
+    pub(super) has_operator_on_path: bool,
 }
 
 /// Identifies a column or relation in scope by its name and the id of its first plan column.
@@ -194,6 +196,13 @@ pub(in crate::bind) fn note_call(
     }
 }
 
+/// Records an operator that was named without a schema.
+pub(in crate::bind) fn note_operator_on_path(binder: &mut Binder<'_>, operator: Oid) {
+    if let Some(notes) = &mut binder.notes {
+        notes.has_operator_on_path |= operator >= types::oid::FIRST_USER_OID;
+    }
+}
+
 pub(in crate::bind) fn note_syntax_call(binder: &mut Binder<'_>, location: u32) {
     if let Some(notes) = binder.notes.as_mut().filter(|_| location >= FIRST) {
         notes.syntax_calls.insert(location);
@@ -234,13 +243,24 @@ pub(in crate::bind) fn note_item(binder: &mut Binder<'_>, item: &ast::FromItem, 
     notes.items.insert(number, ItemNote { columns, is_cte });
 }
 
-pub(super) fn note_statement(binder: &mut Binder<'_>, statement: &ast::Statement) {
-    let Some(notes) = &mut binder.notes else { return };
-    notes.targets = super::modifications::shape(statement).map_or(Vec::new(), |shape| {
-        let name = shape.alias.map_or(shape.table.name(), String::as_str);
-        let [old, new] = shape.row_versions();
-        [name, "excluded", old, new].map(str::to_owned).into_iter().zip(shape.number..).collect()
-    });
+/// Runs `bind`, which binds `statement`. If that writes a table, its rows replace those of the
+/// enclosing statement meanwhile.
+pub(in crate::bind) fn with_targets<'b, T>(
+    binder: &mut Binder<'b>,
+    statement: &ast::Statement,
+    bind: impl FnOnce(&mut Binder<'b>) -> T,
+) -> T {
+    let shape = super::modifications::shape(statement).filter(|shape| shape.number >= FIRST);
+    let (Some(notes), Some(shape)) = (&mut binder.notes, shape) else { return bind(binder) };
+    let name = shape.alias.map_or(shape.table.name(), String::as_str);
+    let [old, new] = shape.row_versions();
+    let own = [name, "excluded", old, new].map(str::to_owned).into_iter().zip(shape.number..);
+    let outer = std::mem::replace(&mut notes.targets, own.collect());
+    let bound = bind(binder);
+    if let Some(notes) = &mut binder.notes {
+        notes.targets = outer;
+    }
+    bound
 }
 
 /// Records the target table of an INSERT, UPDATE or DELETE as the origin of that table's columns in

@@ -22,17 +22,6 @@ pub(super) fn statements(statements: &[ast::Statement]) -> Vec<ast::Statement> {
     let (mut statements, mut last) = (statements.to_vec(), FIRST);
     for statement in &mut statements {
         syntax_walk::statement(statement, &mut |place| number(place, &mut last));
-        let target = match statement {
-            ast::Statement::Insert(insert) => &mut insert.location,
-            ast::Statement::Update(update) => &mut update.location,
-            ast::Statement::Delete(delete) => &mut delete.location,
-            ast::Statement::Merge(merge) => &mut merge.location,
-            _ => continue,
-        };
-        // Reserve four node numbers: for the statement's target table, for the EXCLUDED row of ON
-        // CONFLICT, and for the rows OLD and NEW of RETURNING.
-        *target = last + 1;
-        last += 4;
     }
     statements
 }
@@ -112,11 +101,26 @@ fn number(place: Place<'_>, last: &mut u32) {
                 crate::bind::table_functions::each_array(&function.functions).into_owned();
             Some(&mut function.location)
         }
+        Place::Statement(statement) => return number_targets(statement, last),
     };
     if let Some(location) = location {
         *last += 1;
         *location = *last;
     }
+}
+
+/// Reserves four node numbers: for the statement's target table, for the EXCLUDED row of ON
+/// CONFLICT, and for the rows OLD and NEW of RETURNING.
+fn number_targets(statement: &mut ast::Statement, last: &mut u32) {
+    let target = match statement {
+        ast::Statement::Insert(insert) => &mut insert.location,
+        ast::Statement::Update(update) => &mut update.location,
+        ast::Statement::Delete(delete) => &mut delete.location,
+        ast::Statement::Merge(merge) => &mut merge.location,
+        _ => return,
+    };
+    *target = *last + 1;
+    *last += 4;
 }
 
 /// Splits a chain of field selections and subscripts, so that `a[1].b` becomes `(a[1]).b`. Each

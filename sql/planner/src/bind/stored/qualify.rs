@@ -1,6 +1,6 @@
-//! Qualifies the names in statements that are kept as SQL text because a bound tree cannot
-//! represent them. The search path and the temporary objects of a later session then cannot change
-//! what these names refer to.
+//! Qualifies the names in a statement that its session binds again from SQL text, such as a query
+//! of CREATE TABLE AS that a bound tree cannot represent. Objects that are created in between then
+//! cannot change what these names refer to.
 //!
 //! The binder records the location and the schema of each unqualified name, and the schemas are
 //! inserted into the text. The text must come from the deparser, which parenthesizes operands, so

@@ -1,6 +1,7 @@
 //! Builds the stored form of queries. Syntax nodes are destructured exhaustively, so that a new
 //! clause causes a compile error here.
 
+use catalog::bound::Owner;
 use catalog::bound::tree::{Body, Cte, Cycle, Grouping, Lock, Node, Query, Search, Select, Value};
 use syntax::ast;
 use types::{Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
@@ -10,6 +11,7 @@ use super::casts::{add_implicit_cast, assign_to};
 use super::constants::constant;
 use super::expressions::{build_expanded, build_expr, build_optional, build_resolved, build_row};
 use super::from::build_from_item;
+use super::modifications::build_statement;
 use super::{Builder, unstorable};
 
 /// The names and types of a query's columns.
@@ -108,10 +110,11 @@ fn build_body(builder: &mut Builder<'_>, body: &ast::QueryBody) -> SqlResult<(Qu
 pub(super) fn build_cte(builder: &mut Builder<'_>, table: &ast::CommonTable) -> SqlResult<Cte> {
     let ast::CommonTable { name, columns, materialized, statement, search, cycle, location: _ } =
         table;
-    let ast::Statement::Query(query) = &**statement else {
+    let may_write = matches!(builder.context.owner, Owner::Routine(_));
+    if !may_write && !matches!(**statement, ast::Statement::Query(_)) {
         let message = "views must not contain data-modifying statements in WITH";
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message));
-    };
+    }
     let mut cycle = builder.each(cycle, |builder, cycle| {
         let mut values = builder.each(&cycle.mark_values, |builder, (marked, unmarked)| {
             let (marked, unmarked) = (build_expr(builder, marked)?, build_expr(builder, unmarked)?);
@@ -121,11 +124,14 @@ pub(super) fn build_cte(builder: &mut Builder<'_>, table: &ast::CommonTable) -> 
         let (mark, path) = (cycle.mark_column.clone(), cycle.path_column.clone());
         Ok(Cycle { columns: cycle.columns.clone(), mark, values: values.pop(), path })
     })?;
+    let query = build_statement(builder, statement)?;
+    // Below cluster version 7, a node may rename this row if the enclosing INSERT has one too.
+    builder.properties.has_newer_write |= query.excluded_range().is_some();
     Ok(Cte {
         name: name.clone(),
         columns: columns.clone(),
         materialized: *materialized,
-        query: build_query(builder, query)?.0,
+        query,
         search: search.as_ref().map(|search| Search {
             breadth_first: search.breadth_first,
             columns: search.columns.clone(),

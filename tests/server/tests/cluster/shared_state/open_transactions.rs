@@ -74,12 +74,11 @@ async fn every_kind_of_privilege_loss_applies_to_an_open_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_transaction_sees_new_grants_and_policies_but_old_definitions() {
+async fn open_transaction_sees_new_policies_but_old_definitions() {
     let server = Server::start(Options::default());
     let (admin, visitor) = admin_and_visitor(&server).await;
-    run(&admin, "revoke staff from visitor").await;
     run(&visitor, "begin; select 1").await;
-    run(&admin, "grant staff to visitor; alter table hr.pay add later int").await;
+    run(&admin, "grant select on hr.pay to visitor; alter table hr.pay add later int").await;
     assert_eq!(rows(&visitor, "select * from hr.pay order by id").await, ["1|10", "2|20"]);
     run(
         &admin,

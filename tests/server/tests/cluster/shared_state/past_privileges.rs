@@ -1,4 +1,4 @@
-//! `AS OF SYSTEM TIME` reads and stale reads are checked against current privileges.
+//! `AS OF SYSTEM TIME` reads and stale reads need each privilege both then and now.
 
 use tests::connect::{connect, failure, rows};
 use tests::{Options, Server};
@@ -49,21 +49,123 @@ async fn all_revocations_apply_to_historical_reads() {
     }
 
     run(&admin, SETUP).await;
-    run(
-        &admin,
-        "grant select on hr.pay to visitor; alter role visitor bypassrls;
-         alter table hr.pay enable row level security; create policy p on hr.pay to staff using (true)",
-    )
-    .await;
     let past = format!("as of system time '{}'", value(&admin, "select clock_timestamp()").await);
-    run(&admin, "alter role visitor nobypassrls").await;
-    assert_eq!(rows(&visitor, &format!("{table} {past}")).await, ["secret"]);
     run(&admin, "revoke staff from visitor").await;
-    assert!(rows(&visitor, &format!("{table} {past}")).await.is_empty());
-    assert_eq!(
-        failure(&visitor, &format!("begin {past}; select 1; set role staff")).await,
-        "42501"
-    );
+    let set_role = format!("begin {past}; select 1; set role staff");
+    assert_eq!(failure(&visitor, &set_role).await, "42501");
+}
+
+/// The role `visitor` can read nothing here, and is not a member of `staff`.
+const CLOSED: &str = "
+    drop schema if exists hr cascade; create schema hr; grant usage on schema hr to public;
+    revoke staff, pg_read_all_data from visitor; alter role visitor nobypassrls;
+    create table hr.pay as select 'secret' as s, 1 as id; create view hr.v as select s from hr.pay;
+    create function hr.invoked() returns text language sql as 'select s from hr.pay';
+    create function hr.defined() returns text security definer language sql as 'select s from hr.pay';
+    revoke execute on function hr.defined from public; grant select on hr.pay to staff";
+const TABLE: &str = "select s from hr.pay";
+const GRANT: &str = "grant select on hr.pay to visitor";
+const FILTERED: &str =
+    "grant select on hr.pay to visitor; alter table hr.pay enable row level security;
+    create policy p on hr.pay to staff using (true)";
+
+/// A state in which `visitor` cannot read the secret, a change that lets it, and its query.
+#[rustfmt::skip]
+const GAINS: [(&str, &str, &str); 15] = [
+    ("", GRANT, TABLE),
+    ("", GRANT, "select hr.invoked()"),
+    ("", GRANT, "declare c cursor for table hr.pay; fetch c"),
+    ("", GRANT, "explain analyze select from hr.pay where s = 'secret'"),
+    ("grant select (id) on hr.pay to visitor", GRANT, TABLE),
+    ("", "grant staff to visitor", TABLE),
+    ("", "grant pg_read_all_data to visitor", TABLE),
+    ("", "alter table hr.pay owner to visitor", TABLE),
+    ("", "grant select on hr.v to visitor", "select s from hr.v"),
+    ("", "grant execute on function hr.defined to visitor", "select hr.defined()"),
+    ("", "grant staff to visitor", "set local role staff; select s from hr.pay"),
+    ("revoke usage on schema hr from public; grant select on hr.pay to public", "grant usage on schema hr to visitor", TABLE),
+    (FILTERED, "alter role visitor bypassrls", TABLE),
+    (FILTERED, "alter table hr.pay disable row level security", TABLE),
+    (FILTERED, "grant staff to visitor", TABLE),
+];
+
+/// A value is erased, and only then does a role get access.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_reader_cannot_read_what_was_erased_before_its_grant() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    run(&admin, "create role staff; create role visitor login").await;
+    let log_in = async || log_in(&server, "visitor", "postgres").await.expect("may log in");
+    let (visitor, open, stale) = (log_in().await, log_in().await, log_in().await);
+    run(&stale, "set quorate.max_staleness = '1min'").await;
+    let repeatable = "begin isolation level repeatable read";
+    for (before, gain, query) in GAINS {
+        run(&admin, &format!("{CLOSED}; {before}")).await;
+        let then = value(&admin, "select clock_timestamp()").await;
+        let snapshot = value(&open, &format!("{repeatable}; select pg_export_snapshot()")).await;
+        run(&stale, "begin read only; select 1").await;
+        run(&admin, &format!("update hr.pay set s = 'masked'; {gain}")).await;
+        // This also caches the query's plan.
+        run(&visitor, &format!("begin; {query}; commit")).await;
+        let imported = format!("{repeatable}; set transaction snapshot '{snapshot}'");
+        for begin in [format!("begin as of system time '{then}'"), imported] {
+            let state = failure(&visitor, &format!("{begin}; {query}")).await;
+            assert_eq!(state, "42501", "{begin}; {query} after {gain}");
+            run(&visitor, "rollback").await;
+        }
+        assert_eq!(failure(&open, query).await, "40001", "{query} after {gain}");
+        let expected = if before == FILTERED { "40001" } else { "42501" };
+        assert_eq!(failure(&stale, query).await, expected, "{query} after {gain}");
+        run(&open, "rollback").await;
+        run(&stale, "rollback").await;
+    }
+
+    // Other ways to the rows: a role that was set earlier, its temporary view, and statistics.
+    run(&admin, &format!("{CLOSED}; analyze hr.pay; grant select on hr.v to visitor")).await;
+    let past = format!("as of system time '{}'", value(&admin, "select clock_timestamp()").await);
+    run(&admin, "grant staff to visitor").await;
+    let view = "create temp view copied as table hr.pay; grant select on copied to visitor";
+    run(&visitor, &format!("set role staff; {view}")).await;
+    assert_eq!(failure(&visitor, &format!("{TABLE} {past}")).await, "42501");
+    run(&visitor, "reset role").await;
+    assert_eq!(failure(&visitor, &format!("select s from copied {past}")).await, "42501");
+    assert_eq!(failure(&visitor, &format!("copy ({TABLE} {past}) to stdout")).await, "42501");
+    let statistics = |time| format!("select count(*) from pg_stats {time} where tablename = 'pay'");
+    assert_eq!(value(&visitor, &statistics("")).await, "2");
+    assert_eq!(value(&visitor, &statistics(&past)).await, "0");
+
+    // A reader keeps the past while it keeps its privilege, by whatever grant.
+    let past = format!("as of system time '{}'", value(&admin, "select clock_timestamp()").await);
+    let changes = "revoke staff from visitor; grant select (s) on hr.pay to visitor;
+        update hr.pay set s = 'masked'; alter table hr.pay rename to wage";
+    run(&admin, changes).await;
+    assert_eq!(value(&visitor, &format!("{TABLE} {past}")).await, "secret");
+}
+
+/// The row moves to another tenant, which no catalog shows.
+#[tokio::test(flavor = "multi_thread")]
+async fn filtered_rows_can_be_read_with_bounded_staleness_but_not_at_a_chosen_time() {
+    let server = Server::start(Options::default());
+    let admin = connect(&server).await;
+    let objects = "create role visitor login;
+        create table note as select 'secret' as s, 'visitor'::name as tenant;
+        create view own with (security_barrier) as select s from note where tenant = current_user;
+        alter table note enable row level security; create policy p on note using (tenant = current_user);
+        grant select on note, own to visitor";
+    run(&admin, objects).await;
+    let visitor = log_in(&server, "visitor", "postgres").await.expect("may log in");
+    run(&visitor, "set quorate.max_staleness = '1min'").await;
+    let queries = ["select s from note", "select s from own"];
+    for query in queries {
+        assert_eq!(value(&visitor, query).await, "secret");
+    }
+    let past = format!("as of system time '{}'", value(&admin, "select clock_timestamp()").await);
+    run(&admin, "update note set tenant = 'other'").await;
+    for query in queries {
+        assert_eq!(failure(&visitor, &format!("{query} {past}")).await, "42501", "{query}");
+        assert!(rows(&visitor, query).await.is_empty());
+    }
+    assert_eq!(value(&admin, &format!("select s from note {past}")).await, "secret");
 }
 
 /// Creates the table `staff`, and views, functions and a policy that expose its rows. Each path to
@@ -121,8 +223,8 @@ pub(super) const GRANT_LAYERS: &str = "
     end $$;
     grant execute on function names, checked_names to visitor";
 
-/// A definition that a query depends on is made stricter, and only then is a role granted access.
-/// The role must not be able to use a historical read to see rows through the earlier definition.
+/// A definition that a query depends on is made stricter. A role that had access all
+/// along must not be able to use a historical read to see rows through the earlier definition.
 #[tokio::test(flavor = "multi_thread")]
 async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     let server = Server::start(Options::default());
@@ -130,7 +232,7 @@ async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     run(&admin, "create role visitor login").await;
     let visitor = log_in(&server, "visitor", "postgres").await.expect("may log in");
     for (query, change) in TIGHTENED {
-        run(&admin, LAYERS).await;
+        run(&admin, &format!("{LAYERS}; {GRANT_LAYERS}")).await;
         let then = value(&admin, "select clock_timestamp()").await;
         let past = format!("begin as of system time '{then}'; {query}");
         run(&admin, &format!("{change}; {GRANT_LAYERS}")).await;
@@ -143,9 +245,9 @@ async fn historical_read_cannot_bypass_a_tightened_nested_definition() {
     // The next case changes the function `is_listed`. In a historical read, a view that does not
     // depend on `is_listed` stays readable. `is_listed` itself stays callable, because it is
     // SECURITY INVOKER.
-    run(&admin, LAYERS).await;
+    run(&admin, &format!("{LAYERS}; {GRANT_LAYERS}")).await;
     let then = value(&admin, "select clock_timestamp()").await;
-    run(&admin, &format!("{TIGHTEN_FUNCTION}; {GRANT_LAYERS}")).await;
+    run(&admin, TIGHTEN_FUNCTION).await;
     run(&visitor, &format!("begin as of system time '{then}'")).await;
     assert_eq!(value(&visitor, "select count(*) from hr.directory").await, "2");
     assert_eq!(value(&visitor, "select hr.is_listed(false)").await, "t");
