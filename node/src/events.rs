@@ -8,6 +8,9 @@
 //! before it learns the outcome. Node 2 is elected and reads the recorded state. It records its own
 //! election, and records the drain only if node 1's transaction did not commit.
 
+mod gaps;
+mod outages;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +29,8 @@ use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
 use replication::{Replication, WriteFence};
 use tokio::time::Instant;
+
+pub use self::gaps::QuorumGaps;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a single-node cluster checks its state for events to record. The interval is longer
@@ -53,14 +58,24 @@ struct Recorder {
 
 /// Records the cluster's events in `sys.events` until the process ends. Returns at once on a
 /// witness, which does not store that table.
-pub async fn record(member: Arc<Member>, replication: Arc<Replication>, role: Role) {
+pub async fn record(
+    member: Arc<Member>,
+    replication: Arc<Replication>,
+    gaps: Arc<QuorumGaps>,
+    role: Role,
+) {
     if role == Role::Witness {
         return;
     }
     let commits = WriteFence::new(member.commits().clone(), member.storage().clone());
     let (pending, observed) = Default::default();
     let recorder = Recorder { member, replication, commits, pending, observed };
-    tokio::join!(recorder.observe_changes(), recorder.commit_changes(), recorder.expire_events());
+    tokio::join!(
+        recorder.observe_changes(),
+        recorder.commit_changes(),
+        recorder.record_outages(&gaps),
+        recorder.expire_events()
+    );
 }
 
 fn state_key() -> Bytes {

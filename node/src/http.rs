@@ -9,6 +9,7 @@ pub mod commands;
 pub mod compaction;
 pub mod console;
 pub mod endpoints;
+pub mod host_check;
 pub mod options;
 pub mod recovery;
 pub mod replication;

@@ -178,7 +178,8 @@ impl Server {
             .merge(http::cluster::router(self.member.clone()));
         let (token, audit) = (command_token.clone(), self.audit.log.clone());
         let router = CommandCheck { token, console: console.clone(), audit }.protect(router);
-        runtime::spawn(console.serve(listener, http::endpoints::track(router).merge(demo_route)));
+        let router = http::host_check::protect(http::endpoints::track(router), console.clone());
+        runtime::spawn(console.serve(listener, router.merge(demo_route)));
         let ca_file = self.options.certs_dir.as_ref().map(|folder| folder.join("ca.crt"));
         self.directory.publish(&Running {
             pid: std::process::id(),
@@ -235,7 +236,9 @@ impl Server {
         }
         runtime::spawn(idle_collection::run(member.clone()));
         scrub::start(status.clone(), options.scrub_interval)?;
-        runtime::spawn(crate::events::record(member.clone(), status.replication.clone(), role));
+        let replication = status.replication.clone();
+        let gaps = status.quorum_gaps.clone();
+        runtime::spawn(crate::events::record(member.clone(), replication, gaps, role));
         let mut is_announced = false;
         let ready = || {
             if !std::mem::replace(&mut is_announced, true) {

@@ -91,7 +91,7 @@ test("the editor runs scripts, keeps a transaction and draws plans", async () =>
   await admin.press("accounts");
   await admin.row("public.accounts", "balance", "numeric(12,2)");
   await admin.row("public.accounts", "CREATE INDEX accounts_region_idx");
-  assert.match(await admin.run("BEGIN; DELETE FROM accounts WHERE id = 7; SELECT null AS a, '' AS b"), /DELETE 1\s+a\s+b\s+NULL/);
+  assert.match(await admin.run("BEGIN; DELETE FROM accounts WHERE id = 7; SELECT null AS a, '' AS b"), /DELETE 1 in the open transaction\s+a\s+b\s+NULL/);
   await admin.see("transaction open in postgres");
   assert.match(await admin.run("ROLLBACK; SELECT count(*) FROM accounts"), /999/);
   assert.match(await admin.run("SELECT generate_series(1, 1200)"), /showing 1,000 rows; 200 more rows did not fit/);
@@ -250,11 +250,12 @@ test("a session whose password is no longer accepted asks to sign in again", asy
   assert.equal(await intern.page.getByRole("alert").count(), 0);
   await intern.signIn("intern", "intern-password");
   await intern.visit("Schema and SQL");
+  await intern.commit("BEGIN");
   await admin.visit("Schema and SQL");
   await admin.commit("ALTER ROLE intern PASSWORD 'changed'");
-  await intern.submit("SELECT 1");
   await intern.page.locator("form.login").getByText("sign in again").waitFor();
   await intern.signIn("intern", "changed");
+  await intern.see("its transaction in postgres was rolled back");
   await intern.press("Sign out");
   await intern.page.getByLabel("Password or token").waitFor();
   assert.equal(await intern.page.getByRole("alert").count(), 0);
@@ -277,7 +278,7 @@ test("a killed node shows up, the console goes on, and the node comes back", asy
   await admin.see("2 of 3 nodes up");
   await admin.see("one more node failure may stop it");
   await admin.visit("Schema and SQL");
-  assert.match(await admin.run("SELECT 1"), /this is a new SQL session/);
+  assert.match(await admin.run("SELECT 1"), /new SQL session.*nothing was run/s);
   await admin.commit("UPDATE accounts SET owner = 'survivor' WHERE id = 5");
   await admin.visit("Conflicts and locks");
   await admin.see("Node 1 did not report its conflicts.");

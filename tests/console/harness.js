@@ -35,8 +35,9 @@ async function start(args, input, ready) {
   child.stdout.resume();
   return {
     printed,
-    async stop() {
-      child.kill();
+    /** @param {NodeJS.Signals} [signal] */
+    async stop(signal) {
+      child.kill(signal);
       await exited;
     },
   };
@@ -50,9 +51,12 @@ export async function startDemo(options) {
   return { url, password, stop };
 }
 
-/** @param {string} folder for its data */
-export async function startInsecureNode(folder) {
-  const addresses = ["sql", "http", "node"].flatMap((name) => [`--${name}-addr`, "127.0.0.1:0"]);
+/**
+ * @param {string} folder for its data
+ * @param {string} [httpPort] any free one by default
+ */
+export async function startInsecureNode(folder, httpPort = "0") {
+  const addresses = Object.entries({ sql: "0", http: httpPort, node: "0" }).flatMap(([name, port]) => [`--${name}-addr`, `127.0.0.1:${port}`]);
   const { printed, stop } = await start(["start", "--insecure", "--data-dir", folder, ...addresses], "", "console_url");
   const { console_url: url, sql_url: sqlUrl } = JSON.parse(printed);
   return { url, sqlUrl, stop };

@@ -6,6 +6,7 @@
 //! | [`working`] | which nodes the cluster can count on |
 //! | [`stop_check`] | whether this node may stop |
 //! | [`quorum`] | whether the journals can commit |
+//! | [`outages`] | when they could not |
 //! | [`lag`] | whether this node is too far behind to serve |
 //! | [`fault_tolerance`] | how many more failures they survive |
 //! | [`disk`] | slow, full and failing disks |
@@ -21,6 +22,7 @@ pub mod heartbeat;
 pub mod lag;
 pub(crate) mod log_reports;
 pub(crate) mod lost_commits;
+pub mod outages;
 pub mod quorum;
 pub mod recovery;
 pub(crate) mod slowness;

@@ -16,6 +16,9 @@ pub const PATH: &str = "/api/v1/topology";
 /// knows, and the cluster to which it routes writers (`-` for none). The epoch rises with each
 /// switchover or failover.
 pub const ENDPOINT_HEADER: &str = "quorate-endpoint";
+/// With this HTTP header, a program reads a node's status routes under any host name. Browsers do
+/// not let a web page send a header that begins with `Sec-`. The value does not matter.
+pub const CLIENT_HEADER: &str = "sec-quorate-client";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Topology {

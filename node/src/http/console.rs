@@ -1,6 +1,7 @@
 //! The node's side of the web console: provides status data about this node and its peers, and SQL
 //! connections through its gateway.
 
+mod login_state;
 mod survival;
 mod usage;
 
@@ -8,26 +9,28 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use admin::api::REPORT_PATH;
+use admin::api::{LOGIN_STATE_PATH, REPORT_PATH};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use membership::wire;
+use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::{Feature, ServiceId};
+use query_processor::CatalogDirectory;
 use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
-use web_console::{Console, Demo, Host, Report, Security, Stream, Tls};
+use web_console::{Console, Credentials, Demo, Host, LoginState, Report, Security, Stream, Tls};
 
 use super::{NodeStatus, token};
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
+use crate::server::access::CurrentAccess;
 use crate::support::Reporter;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,10 +41,11 @@ struct NodeHost {
     host_names: Vec<String>,
     command_token: String,
     recorder: Mutex<Recorder>,
+    roles: OnceLock<CurrentAccess<CatalogDirectory>>,
 }
 
-/// Starts to record the samples for the console's charts. Returns the console, and the route from
-/// which `quorate demo` fetches reports.
+/// Starts to record the samples for the console's charts. Returns the console, and the routes that
+/// the console of `quorate demo` calls.
 pub fn start(
     support: Arc<Reporter>,
     rpc: &transport::Services,
@@ -51,11 +55,15 @@ pub fn start(
     let status = support.status.clone();
     let recorder = Mutex::new(Recorder::new(cluster_time(&status)));
     let host_names = host_names(options);
-    let host = Arc::new(NodeHost { status, support, host_names, command_token, recorder });
+    let roles = OnceLock::new();
+    let host = Arc::new(NodeHost { status, support, host_names, command_token, recorder, roles });
     rpc.register(ServiceId::Console, host.clone());
     runtime::spawn(host.clone().record());
-    let report = Router::new().route(REPORT_PATH, post(report_to_demo)).with_state(host.clone());
-    (Console::new(host), report)
+    let for_demo = Router::new()
+        .route(REPORT_PATH, post(report_to_demo))
+        .route(LOGIN_STATE_PATH, post(login_state_to_demo))
+        .with_state(host.clone());
+    (Console::new(host), for_demo)
 }
 
 /// The current cluster time. The console uses it to assign chart samples to time slots, so that the
@@ -104,11 +112,15 @@ impl NodeHost {
     }
 
     async fn ask(&self, node: u32, known_slot: u64) -> Option<(u32, Report)> {
-        let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Console };
-        let membership = self.status.member.membership();
-        let json: String = membership.call(route, &known_slot, REPORT_TIMEOUT).await.ok()?;
-        Some((node, serde_json::from_str(&json).ok()?))
+        Some((node, fetch_report(&self.status.member, node, known_slot).await?))
     }
+}
+
+/// Another node's report, with its samples after `known_slot`.
+pub async fn fetch_report(member: &Member, node: u32, known_slot: u64) -> Option<Report> {
+    let route = Route { node: node.into(), class: Class::Reads, service: ServiceId::Console };
+    let json: String = member.membership().call(route, &known_slot, REPORT_TIMEOUT).await.ok()?;
+    serde_json::from_str(&json).ok()
 }
 
 impl Host for NodeHost {
@@ -155,6 +167,20 @@ impl Host for NodeHost {
         })
     }
 
+    fn login_state<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+    ) -> BoxFuture<'a, Result<Option<LoginState>, String>> {
+        Box::pin(async move {
+            let Some(processors) = self.status.processors.get() else { return Ok(None) };
+            let roles = self.roles.get_or_init(|| CurrentAccess {
+                roles: CatalogDirectory::new(processors.services.clone()),
+                access: self.status.access.clone(),
+            });
+            login_state::read(&self.status, roles, credentials).await.map(Some)
+        })
+    }
+
     fn sql_nodes(&self) -> Vec<u32> {
         self.status.access.gateway().map(|_| self.status.node_id).into_iter().collect()
     }
@@ -194,4 +220,14 @@ async fn report_to_demo(
 ) -> Result<Json<Report>, (StatusCode, String)> {
     token::check(&headers, &host.command_token)?;
     Ok(Json(host.report(known_slot)))
+}
+
+async fn login_state_to_demo(
+    State(host): State<Arc<NodeHost>>,
+    headers: HeaderMap,
+    Json(credentials): Json<Credentials>,
+) -> Result<Json<Option<LoginState>>, (StatusCode, String)> {
+    token::check(&headers, &host.command_token)?;
+    let state = host.login_state(&credentials).await;
+    state.map(Json).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason))
 }

@@ -35,6 +35,7 @@ use storage::Condition;
 
 pub use self::disk::DiskSamples;
 use crate::binary::installed::Installed;
+use crate::events::QuorumGaps;
 use crate::inventory::{self, NodeInventory};
 use crate::protections::{self, Protections};
 use crate::server::access::Access;
@@ -73,6 +74,7 @@ pub struct NodeStatus {
     pub http_addr: String,
     pub data_dir: String,
     pub member: Arc<Member>,
+    pub quorum_gaps: Arc<QuorumGaps>,
     pub backup: Arc<BackupService>,
     pub replication: Arc<Replication>,
     pub slots: Arc<SlotKeeper>,
@@ -431,6 +433,7 @@ impl NodeStatus {
             settings,
             unreachable_slots,
             sole_slots: sole_slots(&membership, self.node_id, |node| self.is_working(node)).len(),
+            quorum_gaps: self.quorum_gaps.all(),
             is_rebalancing: was_rebalancing || self.member.placer().is_rebalancing(),
             placement_waits,
             nodes,

@@ -92,9 +92,8 @@ impl Server {
             Err(exit) => return Err(super::scrub::restart_after_repair(&member, exit).await),
         };
         access.set_replication(&replication);
-        let slots = start_slots(&options, &directory, &member, &replication, &space, &retention);
         let status = Arc::new(NodeStatus {
-            slots,
+            slots: start_slots(&options, &directory, &member, &replication, &space, &retention),
             phase: AtomicU8::new(Phase::Starting as u8),
             started,
             cluster_id: directory.identity.cluster_id.to_string(),
@@ -106,6 +105,7 @@ impl Server {
             http_addr,
             data_dir: directory.path.display().to_string(),
             member: member.clone(),
+            quorum_gaps: crate::events::QuorumGaps::start(member.clone(), &directory.path, started),
             backup: backup::start(&options, &directory, &member, space.clone(), retention, &rpc)?,
             replication,
             access,

@@ -129,18 +129,21 @@ class Console:
 
     def __init__(self, node: Node, token: str, role: str = "app") -> None:
         self._address, self._headers = node.http_addr, {"Content-Type": "application/json"}
+        self._runs = 0
         self.answer = self._post("session", user=role, password=token)
         self._headers["Authorization"] = f"Bearer {self.answer.get('token')}"
 
-    def _post(self, route: str, **fields: str) -> Any:
+    def _post(self, route: str, **fields: object) -> Any:
         body = json.dumps({"database": "postgres", **fields})
         with closing(http.client.HTTPConnection(self._address, timeout=120)) as connection:
             connection.request("POST", f"/console/api/{route}", body, self._headers)
             return json.load(connection.getresponse())
 
     def who(self) -> str:
-        """Asks in the editor, which opens its connection at its first use."""
-        answer = self.answer if "error" in self.answer else self._post("sql", sql=WHO)
+        """Asks in the editor."""
+        self._runs += 1
+        run = {"number": self._runs, "key": 0}
+        answer = self.answer if "error" in self.answer else self._post("sql", run=run, sql=WHO)
         if "error" in answer:
             return str(answer["error"]["message"])
         return str(answer["ok"]["results"][0]["rows"][0][0])

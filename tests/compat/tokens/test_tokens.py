@@ -177,9 +177,9 @@ def test_logins_follow_key_rotations(system: System) -> None:
         system.assert_device_flow_works()
         if "RS256" in keys:
             tab = Console(system.node, tokens["RS256"])
-            assert "error" not in tab.answer
+            assert tab.who() == ACCEPTED
     system.assert_logins(tokens["RS256"], REFUSED)
-    assert REFUSED in (ended := tab.who()) and ended.endswith("sign in again")
+    assert "no longer accepted" in (ended := tab.who()) and ended.endswith("sign in again")
     system.assert_logins(tokens["ES256"], ACCEPTED)
 
 

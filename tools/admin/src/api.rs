@@ -29,6 +29,8 @@ pub const TRANSACTIONS_PATH: &str = "/api/v1/transactions";
 /// console. A request must carry the node's secret command token. The request also names the newest
 /// metrics sample that the caller already has.
 pub const REPORT_PATH: &str = "/console/report";
+/// The HTTP route at which `quorate demo` checks a sign-in of its console, with the same token.
+pub const LOGIN_STATE_PATH: &str = "/console/login-state";
 
 /// A command that keeps the cluster at its current cluster version (`Hold`), or activates the new
 /// one (`Finalize`).

@@ -142,7 +142,8 @@ impl Client {
     }
 
     async fn send(&self, request: Builder, body: String) -> Result<Reply, Exit> {
-        let request = request.header(header::HOST, &self.address).body(body);
+        let request = request.header(header::HOST, &self.address);
+        let request = request.header(topology::CLIENT_HEADER, "command").body(body);
         let request = request.map_err(|error| self.no_answer(&error))?;
         let sent = tokio::time::timeout(TIMEOUT, self.connect_and_send(request)).await;
         let response = sent.map_err(|_| self.no_answer(&"timed out"))??;

@@ -8,9 +8,11 @@
 //! | `GET views/NAME` | runs one of [`views`] |
 //! | `POST signal` | cancels or terminates an SQL session |
 //! | `POST sql`, `DELETE sql` | runs and cancels the SQL from the editor |
+//! | `POST settle` | returns the [editor](crate::editor)'s last report, for a page that lacks it |
 //! | `POST demo` | injects a fault |
 //!
-//! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`.
+//! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`, and first confirm that
+//! the role may still sign in.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -31,11 +33,12 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::editor::{Admission, Mode, Run, RunId};
 use crate::error::ApiError;
 use crate::history::collector::{Collector, NodeReport, Point, ResourcePoint};
-use crate::host::{DemoAction, DemoState, Host, Security};
+use crate::host::{Credentials, DemoAction, DemoState, Host, Security};
 use crate::listener::Client;
-use crate::session::{Credentials, Mode, Session, Target};
+use crate::session::{Session, Target};
 use crate::sessions::{LoginQueue, Sessions};
 use crate::sql::{Table, views};
 
@@ -71,6 +74,7 @@ pub fn router(state: Arc<ApiState>) -> Router {
         .route(&path("views/{name}"), get(view))
         .route(&path("signal"), post(signal))
         .route(&path("sql"), sql)
+        .route(&path("settle"), post(settle))
         .route(&path("demo"), post(demo))
         .layer(DefaultBodyLimit::max(MAXIMUM_BODY_BYTES))
         .with_state(state)
@@ -93,33 +97,49 @@ impl ApiState {
         &self,
         user: String,
         password: String,
+        database: String,
         browser: SocketAddr,
     ) -> Result<Credentials, ApiError> {
         refuse_nul(&user)?;
         refuse_nul(&password)?;
+        refuse_nul(&database)?;
         let password = (self.host.security() == Security::Secure).then_some(password);
-        Ok(Credentials { user, password, browser })
+        Ok(Credentials { user, password, database, browser })
     }
 
     fn target(&self, node: Option<u32>, database: String) -> Result<Target, ApiError> {
         refuse_nul(&database)?;
         let node = node.or_else(|| self.host.sql_nodes().first().copied());
-        let reason = "SQL is not served here now; use the console of another node";
-        Ok(Target { node: node.ok_or_else(|| ApiError::Unavailable(reason.to_owned()))?, database })
+        Ok(Target { node: node.ok_or_else(ApiError::no_sql)?, database })
     }
 
     /// Ends the user's console session if `result` says that the server no longer accepts its
     /// credentials.
     fn check<T>(&self, user: &SignedIn, result: Result<T, ApiError>) -> Result<T, ApiError> {
-        let Err(ApiError::Login(refusal)) = result else { return result };
+        let reason = match result {
+            Err(ApiError::Login(refusal)) => refusal.message,
+            Err(ApiError::SessionEnded(reason)) => reason,
+            other => return other,
+        };
         self.sessions.remove(user.token);
-        Err(ApiError::SessionEnded(refusal.message))
+        Err(ApiError::SessionEnded(reason))
+    }
+
+    /// The session that a request names, which may no longer be valid.
+    fn find(&self, parts: &Parts) -> Result<SignedIn, ApiError> {
+        let find = || {
+            let value = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+            let token = value.strip_prefix("Bearer ")?.parse().ok()?;
+            let address = parts.extensions.get::<ConnectInfo<Client>>()?.address.ip();
+            Some(SignedIn { token, session: self.sessions.get(token, address, Instant::now())? })
+        };
+        find().ok_or(ApiError::NoSession)
     }
 }
 
 /// Rejects text that contains a NUL character, because strings in PostgreSQL's protocol are
 /// NUL-terminated.
-pub fn refuse_nul(text: &str) -> Result<(), ApiError> {
+fn refuse_nul(text: &str) -> Result<(), ApiError> {
     if text.contains('\0') {
         let message = "text must not contain NUL characters".to_owned();
         return Err(ApiError::Malformed(StatusCode::BAD_REQUEST, message));
@@ -139,13 +159,9 @@ impl FromRequestParts<Arc<ApiState>> for SignedIn {
         parts: &mut Parts,
         state: &Arc<ApiState>,
     ) -> Result<Self, ApiError> {
-        let find = || {
-            let value = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-            let token = value.strip_prefix("Bearer ")?.parse().ok()?;
-            let address = parts.extensions.get::<ConnectInfo<Client>>()?.address.ip();
-            Some(SignedIn { token, session: state.sessions.get(token, address, Instant::now())? })
-        };
-        find().ok_or(ApiError::NoSession)
+        let user = state.find(parts)?;
+        let confirmed = user.session.confirm().await;
+        state.check(&user, confirmed).map(|()| user)
     }
 }
 
@@ -169,21 +185,22 @@ async fn sign_in(
 ) -> Answer<Value> {
     let SignInRequest { user, password, database } = request?.0;
     let (security, browser) = (state.host.security(), client.address);
-    let mut session = Session::new(state.host.clone(), state.credentials(user, password, browser)?);
+    let credentials = state.credentials(user, password, database, browser)?;
+    let mut session = Session::new(state.host.clone(), credentials);
     // With `--insecure` there is no password to check. Skip the SQL login if no node serves SQL, so
     // that the status pages still work.
     if security == Security::Secure || !state.host.sql_nodes().is_empty() {
-        let target = state.target(None, database)?;
-        state.logins.run(browser.ip(), session.log_in(&target)).await?;
+        state.logins.run(browser.ip(), session.sign_in()).await?;
     }
     let is_superuser = session.is_superuser();
     let token = state.sessions.insert(session, Instant::now());
     Ok(Json(json!({ "token": token, "is_superuser": is_superuser })))
 }
 
-async fn sign_out(State(state): Shared, user: SignedIn) -> Json<()> {
-    state.sessions.remove(user.token);
-    Json(())
+/// Works also while the role cannot be confirmed.
+async fn sign_out(State(state): Shared, parts: Parts) -> Answer<()> {
+    state.sessions.remove(state.find(&parts)?.token);
+    Ok(Json(()))
 }
 
 #[derive(Deserialize)]
@@ -276,6 +293,7 @@ async fn signal(
 
 #[derive(Deserialize)]
 struct ExecuteRequest {
+    run: RunId,
     node: Option<u32>,
     database: String,
     sql: String,
@@ -288,21 +306,44 @@ async fn execute(
     user: SignedIn,
     request: Result<Json<ExecuteRequest>, JsonRejection>,
 ) -> Result<Response, ApiError> {
-    let ExecuteRequest { node, database, sql, mode } = request?.0;
+    let ExecuteRequest { run: id, node, database, sql, mode } = request?.0;
     refuse_nul(&sql)?;
-    let target = state.target(node, database)?;
+    let run = Run { id, target: state.target(node, database)?, sql, mode };
+    if let Admission::Repeated = user.session.editor.admit(id)? {
+        return Ok(last_report(user));
+    }
     let (mut sender, receiver) = oneshot::channel();
-    // Run the statement in its own task. If the browser disconnects, the task keeps running and
-    // cancels the statement.
+    // Run the statement in its own task. If the browser disconnects, the task keeps running, cancels
+    // the statement and stores its report.
     tokio::spawn(async move {
-        let outcome = user.session.execute(&target, &sql, mode, sender.closed()).await;
-        let _ = sender.send(state.check(&user, outcome));
+        let report = user.session.editor.execute(&user.session.login, run, sender.closed()).await;
+        let _ = sender.send(state.check(&user, report));
     });
     Ok(slow_response(receiver))
 }
 
+async fn settle(
+    user: SignedIn,
+    id: Result<Json<RunId>, JsonRejection>,
+) -> Result<Response, ApiError> {
+    user.session.editor.settle(id?.0);
+    Ok(last_report(user))
+}
+
+fn last_report(user: SignedIn) -> Response {
+    let (mut sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        let report = tokio::select! {
+            report = user.session.editor.last_report() => report,
+            () = sender.closed() => return,
+        };
+        let _ = sender.send(Ok(report));
+    });
+    slow_response(receiver)
+}
+
 async fn cancel(user: SignedIn) -> Json<()> {
-    user.session.cancel();
+    user.session.editor.cancel();
     Json(())
 }
 

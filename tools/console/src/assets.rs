@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/schema.js",
     "pages/topology.js",
     "plan.js",
+    "results.js",
     "scope.js",
     "style.css",
     "table.js",

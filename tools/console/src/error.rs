@@ -17,11 +17,8 @@ pub enum ApiError {
     /// The role's credentials were refused.
     #[error("{}", .0.message)]
     Login(ServerMessage),
-    /// The credentials of a signed-in session were refused for a new SQL connection.
-    #[error(
-        "the password or token of this session is no longer accepted, and may have expired ({0}); \
-         sign in again"
-    )]
+    /// The credentials of a signed-in session are no longer accepted, for the given reason.
+    #[error("this session has ended ({0}); sign in again")]
     SessionEnded(String),
     #[error("{0}")]
     Forbidden(&'static str),
@@ -41,6 +38,18 @@ pub enum ApiError {
 const AUTHORIZATION_CLASS: &str = "28";
 
 impl ApiError {
+    pub fn no_sql() -> ApiError {
+        let reason = "SQL is not served here now; use the console of another node";
+        ApiError::Unavailable(reason.to_owned())
+    }
+
+    pub fn to_message(&self) -> ServerMessage {
+        match self {
+            ApiError::Login(message) | ApiError::Sql(message) => message.clone(),
+            other => ServerMessage { message: other.to_string(), ..ServerMessage::default() },
+        }
+    }
+
     pub fn status(&self) -> StatusCode {
         match self {
             ApiError::Malformed(status, _) => *status,
@@ -85,10 +94,7 @@ impl From<QueryRejection> for ApiError {
 /// next to `message`. `has_session_ended` is for responses whose status was sent before the error.
 impl Serialize for ApiError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let error = match self {
-            ApiError::Login(message) | ApiError::Sql(message) => serde_json::json!(message),
-            other => serde_json::json!({ "message": other.to_string() }),
-        };
+        let error = self.to_message();
         let has_session_ended = matches!(self, ApiError::NoSession | ApiError::SessionEnded(_));
         let body = serde_json::json!({ "error": error, "has_session_ended": has_session_ended });
         body.serialize(serializer)

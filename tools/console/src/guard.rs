@@ -8,6 +8,8 @@
 //!
 //! The session token is sent in a header and never in a cookie, so a browser does not add it to
 //! another site's requests.
+//!
+//! The node's status routes get only the first check, in [`check_status_request`].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -35,6 +37,9 @@ const RESPONSE_HEADERS: [(&str, &str); 7] = [
     ("cross-origin-resource-policy", "same-origin"),
     ("cache-control", "no-store"),
 ];
+
+/// Domains that public DNS does not serve, so that no web site can have a name in them.
+const PRIVATE_DOMAINS: [&str; 6] = ["consul", "home.arpa", "internal", "local", "localhost", "svc"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Transport {
@@ -79,6 +84,27 @@ pub fn check_command(
     Ok(check_request(host, client, headers, true)?)
 }
 
+/// Scripts and probes reach a node under service names that it cannot know. So the status routes
+/// also accept private names, and requests that cannot come from a browser.
+pub fn check_status_request(host: &dyn Host, headers: &HeaderMap) -> Result<(), ApiError> {
+    if !headers.contains_key(header::HOST) || headers.contains_key(topology::CLIENT_HEADER) {
+        return Ok(());
+    }
+    check_host(headers, |name| is_private_name(name) || is_own_name(host, name))?;
+    Ok(())
+}
+
+fn is_own_name(host: &dyn Host, name: &str) -> bool {
+    host.host_names().iter().any(|own| matches_name(own, name))
+        || host.tls().is_some_and(|tls| tls.names.iter().any(|own| matches_name(own, name)))
+}
+
+fn is_private_name(name: &str) -> bool {
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    let is_in = |domain: &str| name.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
+    !name.contains('.') || PRIVATE_DOMAINS.into_iter().any(is_in)
+}
+
 fn check_request(
     host: &dyn Host,
     client: &Client,
@@ -91,11 +117,7 @@ fn check_request(
         (false, true) => Transport::Loopback,
         (false, false) => Transport::Network,
     };
-    let is_own_name = |name: &str| {
-        host.host_names().iter().any(|own| matches_name(own, name))
-            || host.tls().is_some_and(|tls| tls.names.iter().any(|own| matches_name(own, name)))
-    };
-    let authority = check_host(headers, is_own_name)?;
+    let authority = check_host(headers, |name| is_own_name(host, name))?;
     if host.security() == Security::Secure && transport == Transport::Network {
         return Err(Refusal::Cleartext { authority });
     }
@@ -109,7 +131,7 @@ impl From<Refusal> for ApiError {
                 "the console needs HTTPS, except on loopback; use https:// on the same port"
             }
             Refusal::UnknownHost => {
-                "unknown host name; use an IP address, --advertise-host or a name in the node's certificate"
+                "unknown host name; use an IP address, --advertise-host or a name in the node's certificate (--cert-hosts)"
             }
             Refusal::CrossOrigin => "cross-origin requests are not allowed",
         })

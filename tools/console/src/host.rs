@@ -32,6 +32,27 @@ pub struct Tls {
     pub names: Vec<String>,
 }
 
+/// What a user has signed in with. It has no `Debug`, because it holds a password.
+#[derive(Serialize, Deserialize)]
+pub struct Credentials {
+    pub user: String,
+    /// The role's password, or a token. `None` if the node runs with `--insecure`.
+    pub password: Option<String>,
+    pub database: String,
+    pub browser: SocketAddr,
+}
+
+/// Digests of what decides a login. While they stay the same, so does the gateway's answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginState {
+    /// The role's id and password verifier. `None` if no role of that name may log in.
+    pub role: Option<u64>,
+    /// Whether a token rule applies, and accepts the password as a token.
+    pub has_valid_token: bool,
+    /// The access rules, the role's memberships, and whether its password has expired.
+    pub conditions: u64,
+}
+
 /// What the console needs from the process that serves it. Implemented by a node and by `quorate
 /// demo`.
 pub trait Host: Send + Sync {
@@ -55,6 +76,12 @@ pub trait Host: Send + Sync {
     /// `pg_hba.conf` rules must see `browser` as the client's address.
     fn connect(&self, node: u32, browser: SocketAddr)
     -> BoxFuture<'_, io::Result<Box<dyn Stream>>>;
+
+    /// The current state for a login with `credentials`. `None` if no node has loaded the roles.
+    fn login_state<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+    ) -> BoxFuture<'a, Result<Option<LoginState>, String>>;
 
     /// The ids of the nodes to which [`Host::connect`] can open an SQL connection now, in order of
     /// preference.

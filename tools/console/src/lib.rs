@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! browser ─▶ listener ─▶ guard ─▶ assets
-//!            HTTP or     Host,  └▶ api ─▶ sessions ─▶ sql ───────▶ Host::connect   the role's own SQL session
-//!            HTTPS       Origin        └▶ history::collector ────▶ Host::reports   status and samples of each node
+//!            HTTP or     Host,  └▶ api ┬▶ sessions ─▶ sql ───────▶ Host::connect   the role's own SQL session
+//!            HTTPS       Origin        ├▶ editor ───▶ sql ───────▶ Host::connect   numbered runs of the user's SQL
+//!                                      └▶ history::collector ────▶ Host::reports   status and samples of each node
 //! ```
 //!
 //! The console has no privileges of its own. Table data, statement texts and cancellation go
@@ -34,6 +35,7 @@
 
 mod api;
 mod assets;
+mod editor;
 mod error;
 mod guard;
 pub mod history;
@@ -47,10 +49,12 @@ mod sql;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
 use axum::serve::Listener;
 
 pub use crate::host::{
-    Demo, DemoAction, DemoNode, DemoState, Host, Report, Security, Stream, Survives, Tls,
+    Credentials, Demo, DemoAction, DemoNode, DemoState, Host, LoginState, Report, Security, Stream,
+    Survives, Tls,
 };
 pub use crate::listener::Client;
 use crate::listener::DualListener;
@@ -65,6 +69,13 @@ pub struct Console {
 impl Console {
     pub fn new(host: Arc<dyn Host>) -> Console {
         Console { state: Arc::new(api::ApiState::new(host)) }
+    }
+
+    /// Checks the `Host` header of a request to a route that needs no login. An error is the status
+    /// and the text of the response.
+    pub fn check_status_request(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
+        let checked = guard::check_status_request(&*self.state.host, headers);
+        checked.map_err(|error| (error.status(), error.to_string()))
     }
 
     /// Serves the console together with `routes`. The console's request checks do not apply to

@@ -5,11 +5,10 @@ use std::net::SocketAddr;
 use axum::http::{HeaderMap, StatusCode};
 
 use crate::Console;
-use crate::api::refuse_nul;
 use crate::error::ApiError;
 use crate::guard;
 use crate::listener::Client;
-use crate::session::{Session, Target};
+use crate::session::Session;
 
 /// The role that a command names. It has no `Debug`, because it holds a password.
 pub struct RoleLogin {
@@ -47,16 +46,14 @@ impl Console {
         RoleLogin { user, password, database }: RoleLogin,
     ) -> Result<AcceptedLogin, ApiError> {
         let state = &self.state;
-        refuse_nul(&database)?;
-        let Some(&node) = state.host.sql_nodes().first() else {
+        let credentials = state.credentials(user, password, database, address)?;
+        if state.host.sql_nodes().is_empty() {
             let reason = "this node serves no SQL now, and so cannot check a role; \
                           send the command to another node, or use this node's --data-dir";
             return Err(ApiError::Unavailable(reason.to_owned()));
-        };
-        let mut session =
-            Session::new(state.host.clone(), state.credentials(user, password, address)?);
-        let target = Target { node, database };
-        let process_id = state.logins.run(address.ip(), session.log_in(&target)).await?;
+        }
+        let mut session = Session::new(state.host.clone(), credentials);
+        let process_id = state.logins.run(address.ip(), session.log_in()).await?;
         Ok(AcceptedLogin { is_superuser: session.is_superuser(), process_id })
     }
 }

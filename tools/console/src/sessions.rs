@@ -38,7 +38,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.session.cancel();
+        self.session.editor.cancel();
     }
 }
 
@@ -147,8 +147,7 @@ mod tests {
     use futures::future::BoxFuture;
 
     use super::*;
-    use crate::host::{Demo, Host, Report, Security, Stream, Tls};
-    use crate::session::Credentials;
+    use crate::host::{Credentials, Demo, Host, LoginState, Report, Security, Stream, Tls};
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -174,6 +173,12 @@ mod tests {
         ) -> BoxFuture<'_, std::io::Result<Box<dyn Stream>>> {
             Box::pin(async { Err(std::io::ErrorKind::NotFound.into()) })
         }
+        fn login_state<'a>(
+            &'a self,
+            _: &'a Credentials,
+        ) -> BoxFuture<'a, Result<Option<LoginState>, String>> {
+            Box::pin(async { Ok(None) })
+        }
         fn sql_nodes(&self) -> Vec<u32> {
             Vec::new()
         }
@@ -184,7 +189,8 @@ mod tests {
 
     fn session(user: &str) -> Session {
         let (user, browser) = (user.to_owned(), SocketAddr::new(HERE, 1));
-        Session::new(Arc::new(NoNodes), Credentials { user, password: None, browser })
+        let credentials = Credentials { user, password: None, database: String::new(), browser };
+        Session::new(Arc::new(NoNodes), credentials)
     }
 
     #[test]

@@ -1,6 +1,6 @@
 // Calls to the console's routes, and the session that they need.
 
-/** @import { Mode, Outcome, Row, ServerMessage, Snapshot, Table } from "./types.js" */
+/** @import { Mode, Row, RunId, RunMode, RunReport, ServerMessage, Snapshot, Table } from "./types.js" */
 
 /** @typedef {{ token: string, user: string, database: string, is_superuser: boolean }} Session */
 /** @typedef {{ node?: number, database?: string }} Target */
@@ -9,6 +9,8 @@
 // Unlike a cookie, session storage is private to this port and is never sent by the browser itself.
 const STORAGE_KEY = "quorate.session";
 const END_REASON_KEY = "quorate.end-reason";
+export const EDITOR_KEY = "quorate.editor";
+export const DATABASE_KEY = "quorate.database";
 const SNAPSHOT_TIMEOUT_MS = 8000;
 
 export class ApiError extends Error {
@@ -18,6 +20,9 @@ export class ApiError extends Error {
     this.fields = fields;
   }
 }
+
+/** The request may or may not have reached the node. */
+export class NoAnswer extends ApiError {}
 
 /**
  * @param {unknown} error
@@ -46,7 +51,7 @@ async function call(method, path, body, signal) {
     const response = await fetch(`/console/api/${path}`, { method, headers, body: JSON.stringify(body), signal });
     answer = await response.json();
   } catch {
-    throw new ApiError({ message: `No answer from ${location.host}.` });
+    throw new NoAnswer({ message: `No answer from ${location.host}.` });
   }
   if (answer?.has_session_ended && token && token === session()?.token) {
     sessionStorage.setItem(END_REASON_KEY, answer.error.message);
@@ -83,7 +88,7 @@ export async function signOut() {
   try {
     await call("DELETE", "session");
   } finally {
-    sessionStorage.removeItem(STORAGE_KEY);
+    [STORAGE_KEY, EDITOR_KEY, DATABASE_KEY].forEach((key) => sessionStorage.removeItem(key));
   }
 }
 
@@ -129,13 +134,23 @@ export async function signalSession(signal, pid, target) {
 }
 
 /**
+ * @param {RunId} run
  * @param {string} sql
- * @param {"run" | "explain" | "analyze"} mode
+ * @param {RunMode} mode
  * @param {Target} target
- * @returns {Promise<Outcome>}
+ * @returns {Promise<RunReport>}
  */
-export async function execute(sql, mode, target) {
-  return (await call("POST", "sql", { ...resolve(target), sql, mode })).ok;
+export async function execute(run, sql, mode, target) {
+  return (await call("POST", "sql", { ...resolve(target), run, sql, mode })).ok;
+}
+
+/**
+ * The editor's last report. If `run` has not started yet, it never will.
+ * @param {RunId} run
+ * @returns {Promise<RunReport>}
+ */
+export async function settle(run) {
+  return (await call("POST", "settle", run)).ok;
 }
 
 export function cancel() {

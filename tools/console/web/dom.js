@@ -92,7 +92,7 @@ export function onAction(container, handle) {
 
 /**
  * @param {string} label
- * @param {() => unknown} onClick
+ * @param {(event: MouseEvent) => unknown} onClick
  * @param {Record<string, string | boolean>} [attributes]
  */
 export function button(label, onClick, attributes = {}) {

@@ -1,16 +1,19 @@
-// The SQL editor and its results.
+// The SQL editor. It starts a run only when it has the report of the previous one: see tools/console/src/editor.rs.
 
-/** @import { Column } from "./table.js" */
-/** @import { Outcome, Table } from "./types.js" */
+/** @import { Child } from "./dom.js" */
+/** @import { RunId, RunMode, RunReport, ServerMessage, Transaction } from "./types.js" */
 
 import * as api from "./api.js";
-import { badge, button, card, h, messageBox, placeholder, render } from "./dom.js";
-import { milliseconds, plural } from "./format.js";
-import { planTable } from "./plan.js";
-import { table } from "./table.js";
+import { button, card, h, messageBox, render } from "./dom.js";
+import { milliseconds } from "./format.js";
+import { earlierRun, notRun, runElements, transactionBadge, unknownOutcome } from "./results.js";
+
+/** @typedef {{ token?: string, pending?: RunId, transaction?: Transaction | null }} Memory What outlasts a reload and a sign-in. */
 
 /** Command tags that cannot have changed the schema. */
 const DATA_COMMANDS = /^(SELECT|INSERT|UPDATE|DELETE|MERGE|EXPLAIN|SHOW|SET|BEGIN|FETCH|COPY)\b/;
+const RETRY_MS = 1000;
+const NO_RUN = { number: 0, key: 0 };
 
 /**
  * @param {() => api.Target} target
@@ -20,56 +23,118 @@ export function sqlEditor(target, onSchemaChange) {
   const text = h("textarea", { "aria-label": "SQL", rows: "7", spellcheck: "false", autocapitalize: "none", placeholder: "SELECT version();" });
   const [state, output] = [h("span", { class: "toolbar muted", role: "status" }), h("div", { class: "output" })];
   const starters = [
-    button("Run", () => submit("run"), { class: "primary" }),
-    button("Explain", () => submit("explain")),
-    button("Explain analyze", () => submit("analyze"), { title: "Runs the statement, including its writes" }),
+    starter("Run", () => submit("run"), { class: "primary" }),
+    starter("Explain", () => submit("explain")),
+    starter("Explain analyze", () => submit("analyze"), { title: "Runs the statement, and rolls it back" }),
   ];
-  const cancel = button("Cancel", () => api.cancel().catch(showFailure), { disabled: true });
-  /** @type {api.Target | null} Where a transaction is open. Statements go there until it ends. */
-  let pinned = null;
+  const cancel = button("Cancel", () => api.cancel().catch((error) => render(output, messageBox(api.describe(error)))));
+  const rollBack = starter("Roll back", () => transaction && start("ROLLBACK", "run", transaction), { hidden: true });
+  const token = api.session()?.token;
+  let lastNumber = 0;
+  /** @type {Transaction | null} */
+  let transaction = null;
+  let isBusy = false;
 
-  /** @param {unknown} error */
-  function showFailure(error) {
-    render(output, messageBox(api.describe(error)));
+  /**
+   * @param {boolean} busy
+   * @param {string} note
+   */
+  function setState(busy, note) {
+    isBusy = busy;
+    [...starters, rollBack].forEach((one) => one.setAttribute("aria-disabled", String(busy)));
+    cancel.disabled = !busy;
+    rollBack.hidden = !transaction;
+    render(state, transaction && transactionBadge(transaction), note);
   }
 
-  /** @param {boolean} isRunning */
-  function setRunning(isRunning) {
-    starters.forEach((starter) => starter.setAttribute("aria-disabled", String(isRunning)));
-    cancel.disabled = !isRunning;
+  /** @param {Memory} memory */
+  function remember(memory) {
+    sessionStorage.setItem(api.EDITOR_KEY, JSON.stringify({ token, transaction, ...memory }));
   }
 
-  /** @param {"run" | "explain" | "analyze"} mode */
-  async function submit(mode) {
-    const start = text.selectionEnd > text.selectionStart ? text.selectionStart : 0;
-    const sql = text.value.slice(start, text.selectionEnd > text.selectionStart ? text.selectionEnd : undefined);
-    if (!sql.trim() || !cancel.disabled) return;
-    const where = pinned ?? target();
-    setRunning(true);
-    render(state, "Running…");
+  /**
+   * @param {RunReport} report
+   * @param {Child[]} elements
+   */
+  function finish(report, elements) {
+    lastNumber = report.run.number;
+    transaction = report.transaction;
+    remember({});
+    render(output, ...elements);
+    setState(false, report.elapsed_ms > 0 ? milliseconds(report.elapsed_ms) : "");
+    if (report.omitted_results > 0 || report.results.some((result) => !DATA_COMMANDS.test(result.tag))) onSchemaChange();
+  }
+
+  /**
+   * Asks for the last report until the node answers. After that, `run` can no longer start.
+   * @param {RunId} run
+   */
+  async function settle(run) {
+    for (;;) {
+      try {
+        return await api.settle(run);
+      } catch (error) {
+        const hint = run === NO_RUN ? null : "The outcome of the last run is not known yet. This page keeps asking, and does not repeat the run.";
+        render(output, messageBox({ ...api.describe(error), hint }));
+        setState(true, "Waiting for the node…");
+        await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      }
+    }
+  }
+
+  /**
+   * Resolves to the run's report, if that has arrived at the first attempt.
+   * @param {string} sql
+   * @param {RunMode} mode
+   * @param {api.Target} where
+   */
+  async function start(sql, mode, where) {
+    if (isBusy) return null;
+    const run = { number: lastNumber + 1, key: crypto.getRandomValues(new Uint32Array(1))[0] };
+    remember({ pending: run });
+    setState(true, "Running…");
     render(output);
     try {
-      const outcome = await api.execute(sql, mode, where);
-      pinned = outcome.transaction === "idle" ? null : where;
-      render(state, transactionBadge(outcome, where), milliseconds(outcome.elapsed_ms));
-      render(output, ...outcomeElements(outcome, mode !== "run"));
-      if (outcome.error?.position) moveCursor(text, start, outcome.error.position);
-      if (outcome.omitted_results > 0 || outcome.results.some((result) => !DATA_COMMANDS.test(result.tag))) onSchemaChange();
+      const report = await api.execute(run, sql, mode, where);
+      finish(report, reportElements(report, run));
+      return report;
     } catch (error) {
-      pinned = null;
-      render(state);
-      showFailure(error);
+      const refusal = error instanceof api.NoAnswer ? undefined : api.describe(error);
+      if (refusal) remember({});
+      const report = await settle(run);
+      finish(report, reportElements(report, run, refusal));
+      return null;
     }
-    setRunning(false);
+  }
+
+  /** @param {RunMode} mode */
+  async function submit(mode) {
+    const from = text.selectionEnd > text.selectionStart ? text.selectionStart : 0;
+    const sql = text.value.slice(from, text.selectionEnd > text.selectionStart ? text.selectionEnd : undefined);
+    if (!sql.trim()) return;
+    const position = (await start(sql, mode, target()))?.error?.position;
+    if (position) moveCursor(text, from, position);
+  }
+
+  /** Takes up the SQL session as an earlier page has left it. */
+  async function resume() {
+    /** @type {Memory} */
+    const memory = JSON.parse(sessionStorage.getItem(api.EDITOR_KEY) ?? "{}");
+    const isSameSignIn = memory.token === token;
+    const pending = isSameSignIn ? memory.pending : undefined;
+    setState(true, "");
+    const report = await settle(pending ?? NO_RUN);
+    finish(report, pending ? reportElements(report, pending) : [!isSameSignIn && endedSignIn(memory), ...earlierRun(report)]);
   }
 
   text.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
       event.preventDefault();
-      submit("run");
+      if (!event.repeat) submit("run");
     }
   });
-  const toolbar = h("div", { class: "toolbar" }, ...starters, cancel, state);
+  resume();
+  const toolbar = h("div", { class: "toolbar" }, ...starters, cancel, rollBack, state);
   return {
     element: card("SQL", "Ctrl+Enter runs the selection, or all the text", text, toolbar, output),
     /** Adds a statement and selects it, so that it is what Run runs. @param {string} sql */
@@ -79,6 +144,40 @@ export function sqlEditor(target, onSchemaChange) {
       text.setSelectionRange(text.value.length - sql.length, text.value.length);
     },
   };
+}
+
+/**
+ * A button that acts once for a double click, and once for a key that is held down.
+ * @param {string} label
+ * @param {() => unknown} act
+ * @param {Record<string, string | boolean>} [attributes]
+ */
+function starter(label, act, attributes) {
+  const element = button(label, (event) => event.detail <= 1 && act(), attributes);
+  element.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
+  return element;
+}
+
+/**
+ * What to show for `run`, given the last report, which may be that of another tab.
+ * @param {RunReport} report
+ * @param {RunId} run
+ * @param {ServerMessage} [refusal] of the request, if the node has refused it
+ */
+function reportElements(report, run, refusal) {
+  if (report.run.number === run.number && report.run.key === run.key) {
+    return report.has_run ? runElements(report) : notRun(report.error ?? refusal ?? { message: "the request did not reach the node" });
+  }
+  const reason = "another tab has used this SQL session";
+  const mayHaveRun = !refusal && report.run.number > run.number;
+  return [...(mayHaveRun ? [unknownOutcome(`${reason} since`)] : notRun({ message: reason })), ...earlierRun(report)];
+}
+
+/** @param {Memory} memory of the previous sign-in, which ends with a restart of the node too */
+function endedSignIn({ pending, transaction }) {
+  if (pending) return unknownOutcome("the previous sign-in ended during a run");
+  if (!transaction || transaction.status === "lost") return null;
+  return messageBox({ message: `The previous sign-in has ended, and its transaction in ${transaction.database} was rolled back.` });
 }
 
 /**
@@ -92,47 +191,4 @@ function moveCursor(text, start, position) {
   const at = start + [...text.value.slice(start)].slice(0, position - 1).join("").length;
   text.focus();
   text.setSelectionRange(at, at);
-}
-
-/**
- * @param {Outcome} outcome
- * @param {api.Target} where
- */
-function transactionBadge({ transaction }, { node, database }) {
-  if (transaction === "idle") return null;
-  const place = `in ${database} on node ${node}`;
-  return transaction === "open" ? badge(`transaction open ${place}`, "warning") : badge(`transaction failed ${place}`, "bad");
-}
-
-/**
- * @param {Outcome} outcome
- * @param {boolean} isPlan
- */
-function outcomeElements(outcome, isPlan) {
-  const results = outcome.results.map((result) => (isPlan ? planResult(result) : queryResult(result)));
-  if (outcome.omitted_results > 0) results.splice(-1, 0, placeholder(`${plural(outcome.omitted_results, "result")} not shown.`));
-  return [
-    ...outcome.notices.map((notice) => messageBox(notice, notice.severity === "WARNING" ? "warning" : "neutral")),
-    outcome.omitted_notices > 0 && placeholder(`${plural(outcome.omitted_notices, "more notice")} not shown.`),
-    ...results,
-    outcome.error && messageBox(outcome.error),
-  ];
-}
-
-/** @param {Table} result */
-function planResult(result) {
-  const json = result.rows[0]?.[0];
-  return json ? planTable(json) : placeholder("The plan is too large to show.");
-}
-
-/** @param {Table} result */
-function queryResult({ columns, rows, omitted_rows: omitted, tag }) {
-  /** @type {Column<(string | null)[]>[]} */
-  const fields = columns.map(({ name, is_numeric: isNumeric }, at) => [
-    name,
-    (row) => row[at] ?? h("span", { class: "null" }, "NULL"),
-    isNumeric ? "number" : undefined,
-  ]);
-  const limit = omitted > 0 ? ` · showing ${plural(rows.length, "row")}; ${plural(omitted, "more row")} did not fit` : "";
-  return h("div", { class: "result" }, columns.length > 0 && table("result", fields, rows), h("p", { class: "muted" }, tag + limit));
 }

@@ -14,7 +14,7 @@ export function askForLogin(mode) {
   const plain = { required: true, autocapitalize: "none", spellcheck: "false" };
   const user = h("input", { ...plain, name: "user", value: "admin", autocomplete: "username" });
   const password = h("input", { required: true, name: "password", type: "password", autocomplete: "current-password" });
-  const database = h("input", { ...plain, name: "database", value: "postgres" });
+  const database = h("input", { ...plain, name: "database", value: sessionStorage.getItem(api.DATABASE_KEY) ?? "postgres" });
   const submit = h("button", { class: "primary" }, "Sign in");
   const endReason = api.endReason();
   const problem = h("div", {}, endReason !== null && messageBox({ message: endReason, severity: "", code: "" }));
@@ -38,6 +38,7 @@ export function askForLogin(mode) {
       submit.disabled = true;
       try {
         await api.signIn(user.value, password.value, database.value);
+        sessionStorage.setItem(api.DATABASE_KEY, database.value);
         resolve();
       } catch (error) {
         render(problem, messageBox({ ...api.describe(error), severity: "", code: "" }));

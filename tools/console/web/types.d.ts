@@ -14,23 +14,46 @@ export interface ServerMessage {
   position?: number | null;
 }
 
+/** What has become of a statement's writes. */
+export type Fate = "committed" | "rolled_back" | "open" | "failed" | "partial" | "unknown";
+
 export interface Table {
   columns: { name: string; is_numeric: boolean }[];
   rows: (string | null)[][];
   omitted_rows: number;
   tag: string;
+  fate: Fate | null;
 }
 
 /** A row of a view, by column name. */
 export type Row = Record<string, string | null>;
 
-export interface Outcome {
+export type RunMode = "run" | "explain" | "analyze";
+
+export interface RunId {
+  number: number;
+  key: number;
+}
+
+export interface Transaction {
+  node: number;
+  database: string;
+  status: "open" | "failed" | "lost";
+}
+
+export interface RunReport {
+  run: RunId;
+  excerpt: string;
+  mode: RunMode;
+  has_run: boolean;
+  transaction: Transaction | null;
   results: Table[];
   omitted_results: number;
+  omitted_fates: Partial<Record<Fate, number>>;
   notices: ServerMessage[];
   omitted_notices: number;
   error: ServerMessage | null;
-  transaction: "idle" | "open" | "failed";
+  unfinished_fate: Fate | null;
   elapsed_ms: number;
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use admin::api::REPORT_PATH;
+use admin::api::{LOGIN_STATE_PATH, REPORT_PATH};
 use admin::http_client;
 use exit::Exit;
 use futures::future::{BoxFuture, join_all};
@@ -16,13 +16,18 @@ use rustls::pki_types::pem::PemObject;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
-use web_console::{Demo, DemoAction, DemoNode, DemoState, Host, Report, Security, Stream, Tls};
+use web_console::{
+    Credentials, Demo, DemoAction, DemoNode, DemoState, Host, LoginState, Report, Security, Stream,
+    Tls,
+};
 
 use crate::Commands;
 use crate::nodes::Nodes;
 use crate::workload::Workload;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// This is longer than a node without a quorum waits before it reads the roles.
+const LOGIN_STATE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node's SQL address and data directory, which stay the same across restarts.
 struct Endpoint {
@@ -90,6 +95,12 @@ impl Endpoint {
         let reply = http_client::post(&running, REPORT_PATH, &known_slot).await.ok()?;
         serde_json::from_str(&reply.text().await.ok()?).ok()
     }
+
+    async fn login_state(&self, credentials: &Credentials) -> Option<LoginState> {
+        let running = data_directory::running(&self.data_folder)?;
+        let reply = http_client::post(&running, LOGIN_STATE_PATH, credentials).await.ok()?;
+        serde_json::from_str(&reply.text().await.ok()?).ok()
+    }
 }
 
 fn is_ready(report: &Report) -> bool {
@@ -140,6 +151,23 @@ impl Host for DemoHost {
             stream.set_nodelay(true)?;
             let stream = self.connector.connect(address.ip().into(), stream).await?;
             Ok(Box::new(stream) as Box<dyn Stream>)
+        })
+    }
+
+    /// The demo's controls must work while all nodes are down, so a lack of answers is no error.
+    fn login_state<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+    ) -> BoxFuture<'a, Result<Option<LoginState>, String>> {
+        Box::pin(async move {
+            for node in self.sql_nodes() {
+                let Some(endpoint) = self.endpoints.get(&node) else { continue };
+                let asked = endpoint.login_state(credentials);
+                if let Ok(Some(state)) = tokio::time::timeout(LOGIN_STATE_TIMEOUT, asked).await {
+                    return Ok(Some(state));
+                }
+            }
+            Ok(None)
         })
     }
 

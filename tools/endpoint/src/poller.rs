@@ -72,7 +72,9 @@ impl NodeClient {
                 sender
             }
         };
-        let mut request = Request::get(topology::PATH).header(header::HOST, &self.address);
+        let mut request = Request::get(topology::PATH)
+            .header(header::HOST, &self.address)
+            .header(topology::CLIENT_HEADER, "endpoint");
         if let Some(acknowledgement) = &self.acknowledgement {
             request = request.header(topology::ENDPOINT_HEADER, acknowledgement.header());
         }

@@ -57,9 +57,8 @@ fn layer(folder: &str) -> Option<Layer> {
         "cluster/replication" | "cluster/data-directory" | "cluster/lock-service" => {
             Layer::Replication
         }
-        "tools/admin" | "tools/blue-green" | "tools/check" | "tools/demo" | "tools/inventory" => {
-            Layer::Command
-        }
+        "tools/admin" | "tools/blue-green" | "tools/check" | "tools/console" | "tools/demo"
+        | "tools/inventory" => Layer::Command,
         "query-processor" => Layer::QueryProcessor,
         "adjudicator" | "journal" | "crossbar" | "storage" | "supervisor" | "gateway" => {
             Layer::Role

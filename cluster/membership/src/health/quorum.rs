@@ -51,7 +51,13 @@ impl QuorumMonitor {
         }
     }
 
-    fn check(&self) -> bool {
+    /// Whether a majority of every journal's voters answer, with or without a leader.
+    pub fn reaches_majority(&self) -> bool {
+        reaches_majority(&self.context)
+    }
+
+    /// Whether this node has a quorum at this moment.
+    pub fn check(&self) -> bool {
         self.context.journal_ids().all(|journal| has_quorum_in(&self.context, journal))
     }
 }

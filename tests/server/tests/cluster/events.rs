@@ -1,10 +1,14 @@
 //! `sys.events`: recording, visibility by role, and replication to other nodes and standbys.
 
+use std::time::Duration;
+
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::global::{self, LIMIT, try_rows};
 use tests::wait::poll_async;
 use tests::{Options, Server, forming};
 
+/// Outages below 3 s are not recorded.
+const OUTAGE: Duration = Duration::from_millis(3_500);
 const STATEMENTS: &str = "select kind, role_name, description from sys.events
     where kind in ('ddl', 'role') order by happened_at";
 
@@ -100,6 +104,60 @@ async fn leader_failure_events_are_identical_on_all_nodes() {
     });
     let log = same.await.expect("the nodes agree");
     assert_eq!(log.iter().filter(|event| event.starts_with("join|")).count(), 3, "{log:#?}");
+    assert!(!log.iter().any(|event| event.starts_with("quorum|")), "{log:#?}");
+}
+
+/// Kills the nodes at `indexes`, and restarts them once the outage is long enough to be recorded.
+/// Returns the times just before the kills and before the restarts, in seconds since 1970.
+async fn interrupt(nodes: &mut [Server], indexes: &[usize]) -> (f64, f64) {
+    let now = || std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
+    let killed = now();
+    indexes.iter().for_each(|index| nodes[*index].kill());
+    if let Some(survivor) = (0..nodes.len()).find(|index| !indexes.contains(index)) {
+        let has_noticed = || async {
+            (forming::status(&nodes[survivor])["state"] == "without quorum").then_some(())
+        };
+        poll_async(LIMIT, has_noticed).await.expect("the survivor has no quorum");
+    }
+    tokio::time::sleep(OUTAGE).await;
+    let restarted = now();
+    indexes.iter().for_each(|index| nodes[*index].spawn());
+    (killed, restarted)
+}
+
+/// The index of the leader, once all nodes are ready.
+async fn leader_index(nodes: &[Server]) -> usize {
+    for node in nodes {
+        wait_for_event(node, "kind = 'join' and node_id = 3").await;
+    }
+    let leader = poll_async(LIMIT, || async {
+        try_rows(&nodes[0], "select leader from sys.shards").await?.first()?.parse::<usize>().ok()
+    });
+    leader.await.expect("a leader") - 1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_loss_of_quorum_leaves_one_event_with_its_start_and_end() {
+    let mut nodes = forming::nodes(3, &Options::adjudicators(1));
+    // The distances from the leader: both followers; the leader and a follower; all nodes.
+    let mut outages = Vec::new();
+    for victims in [&[1, 2][..], &[0, 1], &[0, 1, 2]] {
+        let leader = leader_index(&nodes).await;
+        let indexes: Vec<usize> = victims.iter().map(|offset| (leader + offset) % 3).collect();
+        let (killed, restarted) = interrupt(&mut nodes, &indexes).await;
+        let start = "substring(description from 'from (\\S+) to')::timestamptz";
+        let outage = format!(
+            "kind = 'quorum' and to_timestamp({restarted}) between {start} and happened_at
+             and {start} > to_timestamp({killed}) - interval '10 s'"
+        );
+        wait_for_event(&nodes[0], &outage).await;
+        outages.push(outage);
+    }
+    for outage in outages {
+        let query = format!("select count(*) from sys.events where {outage}");
+        let count = poll_async(LIMIT, || try_rows(&nodes[0], &query)).await;
+        assert_eq!(count.expect("an answer"), ["1"], "{outage}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,13 @@
 //! Tests the web console's security checks: host and origin checks, login, TLS, access rules and
 //! limits.
 
+mod editor;
+mod sign_in;
+
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
@@ -28,8 +32,11 @@ impl Response {
         serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("not JSON: {self:?}"))
     }
 
+    /// The message of a refused request, or of a run that has failed.
     fn error(&self) -> String {
-        self.json()["error"]["message"].as_str().unwrap_or_default().to_owned()
+        let json = self.json();
+        let error = json.get("error").unwrap_or(&json["ok"]["error"]);
+        error["message"].as_str().unwrap_or_default().to_owned()
     }
 }
 
@@ -38,13 +45,15 @@ struct Browser {
     address: SocketAddr,
     tls: Option<Arc<rustls::ClientConfig>>,
     headers: Vec<(&'static str, String)>,
+    /// The number of the last run whose report the page has seen.
+    last_run: Arc<AtomicU64>,
 }
 
 impl Browser {
     fn at(address: SocketAddr) -> Browser {
         let headers =
             vec![("Host", address.to_string()), ("Content-Type", "application/json".to_owned())];
-        Browser { address, tls: None, headers }
+        Browser { address, tls: None, headers, last_run: Arc::default() }
     }
 
     fn with(&self, name: &'static str, value: &str) -> Browser {
@@ -115,11 +124,30 @@ impl Browser {
     fn sign_in(&self, user: &str, password: &str) -> Browser {
         let response = self.try_sign_in(user, password);
         let token = response.json()["token"].as_str().map(|token| format!("Bearer {token}"));
-        self.with("Authorization", &token.unwrap_or_else(|| panic!("{response:?}")))
+        let page = self.with("Authorization", &token.unwrap_or_else(|| panic!("{response:?}")));
+        Browser { last_run: Arc::default(), ..page }
     }
 
     fn submit(&self, sql: &str, mode: &str) -> Response {
-        self.post("sql", json!({ "database": "postgres", "sql": sql, "mode": mode }))
+        self.submit_in("postgres", sql, mode)
+    }
+
+    fn next_run(&self) -> Value {
+        json!({ "number": self.last_run.load(Ordering::Relaxed) + 1, "key": 0 })
+    }
+
+    fn submit_in(&self, database: &str, sql: &str, mode: &str) -> Response {
+        let run = self.next_run();
+        self.follow("sql", json!({ "run": run, "database": database, "sql": sql, "mode": mode }))
+    }
+
+    /// Sends a request, and notes the number of the report that answers it.
+    fn follow(&self, route: &str, body: Value) -> Response {
+        let response = self.post(route, body);
+        if let Some(number) = response.json()["ok"]["run"]["number"].as_u64() {
+            self.last_run.store(number, Ordering::Relaxed);
+        }
+        response
     }
 
     fn outcome(&self, sql: &str) -> Value {
@@ -154,7 +182,7 @@ fn console_refuses_other_hosts_and_origins_in_secure_and_insecure_mode() {
         for path in ["cluster", "views/sessions?database=postgres"] {
             assert_eq!(anonymous.get(&format!("/console/api/{path}")).status, 401, "{path}");
         }
-        for route in ["sql", "signal", "demo"] {
+        for route in ["sql", "settle", "signal", "demo"] {
             assert_eq!(anonymous.post(route, json!({})).status, 401, "{route}");
         }
         assert_eq!(anonymous.send("POST", "/console/report", "0").status, 401);
@@ -178,15 +206,42 @@ fn console_refuses_other_hosts_and_origins_in_secure_and_insecure_mode() {
 
         let renamed = anonymous.with("Host", "rebound.test");
         assert_eq!(renamed.get("/").status, 403);
-        for path in ["/healthz", "/readyz", "/metrics", "/api/v1/status"] {
-            assert_eq!(renamed.get(path).status, 200, "{path}");
-        }
         assert_eq!(renamed.get("/nothing").status, 404);
+        check_hosts_of_status_routes(&anonymous);
     }
 }
 
+fn check_hosts_of_status_routes(anonymous: &Browser) {
+    let page = anonymous.with("Host", "rebound.test:8432").with("Accept-Encoding", "gzip, deflate");
+    let scraper = page.with("Accept-Encoding", "gzip");
+    let routes = ["status", "topology", "endpoints", "inventory", "options", "transactions"];
+    let paths = routes.map(|route| format!("/api/v1/{route}"));
+    for path in paths.iter().map(String::as_str).chain(["/metrics"]) {
+        assert_eq!(page.get(path).status, 403, "{path}");
+        assert_eq!(page.send("HEAD", path, "").status, 403, "{path}");
+        assert_eq!(scraper.get(path).status, if path == "/metrics" { 200 } else { 403 }, "{path}");
+        assert_eq!(page.with("Sec-Quorate-Client", "script").get(path).status, 200, "{path}");
+    }
+    assert_eq!(page.get("/healthz").status, 200);
+    let ready = page.get("/readyz");
+    assert_eq!((ready.status, ready.body.as_str()), (200, "ready\n"));
+    for (name, status) in [
+        ("10.0.0.7:8432", 200),
+        ("node1:8432", 200),
+        ("quorate-nodes.shop.svc", 200),
+        ("quorate-0.quorate-nodes.shop.svc.cluster.local.:8432", 200),
+        ("host.docker.internal", 200),
+        ("local.rebound.test", 403),
+        ("rebound.notlocal", 403),
+        ("rebound.test.", 403),
+    ] {
+        assert_eq!(page.with("Host", name).get("/api/v1/status").status, status, "{name}");
+    }
+    assert_eq!(page.with("Host", "node1:8432").get("/").status, 403, "the console is stricter");
+}
+
 #[test]
-fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
+fn console_sessions_use_role_privileges_and_end_on_logout() {
     let server = Server::start(Options::secure().with(&["--qp-isolation", "process"]));
     let anonymous = Browser::at(server.http_address());
     for user in ["admin", "nobody"] {
@@ -211,13 +266,6 @@ fn console_sessions_use_role_privileges_and_end_on_logout_or_password_change() {
     assert_eq!(ann.send("DELETE", "/console/api/session", "").status, 200);
     assert_eq!(ann.get("/console/api/cluster").status, 401);
     admin.wait_for(SESSIONS, "0");
-
-    let ann = anonymous.sign_in("ann", "pässword");
-    admin.value("ALTER ROLE ann PASSWORD 'changed'");
-    let ended = ann.submit("SELECT 1", "run");
-    assert!(ended.error().contains("password authentication failed"), "{ended:?}");
-    assert!(ended.error().ends_with("sign in again"), "{ended:?}");
-    assert_eq!(ann.get("/console/api/cluster").status, 401);
     assert!(!server.log().contains("pässword"));
 }
 
@@ -243,11 +291,14 @@ fn sign_in_from_the_network() {
         assert_eq!(Browser { tls: None, ..admin.clone() }.get("/console/api/cluster").status, 403);
 
         let try_with_rules = |rules: &str, password: &str| {
+            // The sign-in of `admin` would end with its own access.
+            let rules = format!("host all admin all scram-sha-256\n{rules}");
             std::fs::write(server.data_directory().join("pg_hba.conf"), rules).expect("written");
             assert_eq!(admin.value("SELECT pg_reload_conf()"), "t");
-            secure.try_sign_in("admin", password)
+            secure.try_sign_in("ann", password)
         };
-        let password = server.password();
+        let password = "secret".to_owned();
+        admin.value("CREATE ROLE ann LOGIN PASSWORD 'secret'");
         for (rules, password, message) in [
             (
                 "host all all 127.0.0.0/8 trust",
@@ -297,30 +348,6 @@ fn console_limits_the_size_of_requests_and_results() {
     assert_eq!(admin.post("signal", json!({ "database": "a".repeat(5_000) })).status, 413);
     assert_eq!(admin.submit(&" ".repeat(1 << 20), "run").status, 413);
     assert_eq!(admin.value("SELECT count(*) FROM t"), "1");
-}
-
-/// Also checks that if the SQL session ends during a transaction, the next statement fails instead
-/// of running in a new session.
-#[test]
-fn console_cancels_a_statement_when_its_browser_disconnects() {
-    let server = Server::start(Options::default());
-    let [one, other] = [(); 2].map(|()| Browser::at(server.http_address()).sign_in("admin", ""));
-    let pid = one.value("CREATE TABLE t (a int); SELECT pg_backend_pid()");
-    let state = format!("SELECT state FROM pg_stat_activity WHERE pid = {pid}");
-    let body = json!({ "database": "postgres", "sql": "SELECT pg_sleep(600)" }).to_string();
-    let mut stream = TcpStream::connect(server.http_address()).unwrap();
-    stream.write_all(one.request("POST", "/console/api/sql", &body).as_bytes()).unwrap();
-    other.wait_for(&state, "active");
-    assert_eq!(one.submit("SELECT 1", "run").error(), "a statement is already running");
-    drop(stream);
-    other.wait_for(&state, "idle");
-
-    let begun = poll(LIMIT, || one.submit("BEGIN", "run").json().get("ok").cloned());
-    assert_eq!(begun.unwrap()["transaction"], "open");
-    other.value(&format!("SELECT pg_terminate_backend({pid})"));
-    other.wait_for(&state, "");
-    assert!(one.submit("INSERT INTO t VALUES (1)", "run").error().contains("SQL session ended"));
-    assert_eq!(one.value("SELECT count(*) FROM t"), "0");
 }
 
 #[test]

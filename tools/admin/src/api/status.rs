@@ -6,6 +6,7 @@ mod redundancy;
 use archive::service as backup;
 use membership::health::disk::DiskHealth;
 use membership::health::fault_tolerance::FaultTolerance;
+use membership::health::outages::Gap;
 use membership::member::cluster_version::VersionStatus;
 use membership::{ClusterSettings, Divide, NodeState, PlacementMode, Role};
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,9 @@ pub struct StatusDocument {
     /// The nodes that have commits which the cluster has lost, until `quorate cluster clear-lost-commits`.
     #[serde(default)]
     pub lost_commits_on: Vec<u32>,
+    /// The latest times at which this node had no quorum.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quorum_gaps: Vec<Gap>,
     pub messages: Vec<String>,
 }
 

@@ -49,8 +49,13 @@ impl Connection {
         self.0.state().parameter("is_superuser") == Some("on")
     }
 
-    pub fn is_idle(&self) -> bool {
-        self.0.state().transaction() == TransactionStatus::Idle
+    pub fn transaction(&self) -> TransactionStatus {
+        self.0.state().transaction()
+    }
+
+    /// Whether a backslash is an escape in ordinary string literals.
+    pub fn has_legacy_strings(&self) -> bool {
+        self.0.state().parameter("standard_conforming_strings") == Some("off")
     }
 
     /// Whether the server has closed this idle connection. Discards notifications.
@@ -65,8 +70,8 @@ impl Connection {
     }
 
     /// Runs any number of statements.
-    pub async fn run_script(&mut self, sql: &str) -> Result<Outcome, Error> {
-        self.request(&frontend::query(sql)?).await
+    pub async fn run_script(&mut self, sql: &str, outcome: &mut Outcome) -> Result<(), Error> {
+        self.request(&frontend::query(sql)?, outcome).await
     }
 
     /// Runs exactly one statement, with parameters in text form.
@@ -74,21 +79,23 @@ impl Connection {
         &mut self,
         sql: &str,
         parameters: &[String],
-    ) -> Result<Outcome, Error> {
+        outcome: &mut Outcome,
+    ) -> Result<(), Error> {
         let parameters: Vec<&str> = parameters.iter().map(String::as_str).collect();
-        self.request(&[frontend::extended(sql, &parameters, &[])?, frontend::sync()].concat()).await
+        let messages = [frontend::extended(sql, &parameters, &[])?, frontend::sync()].concat();
+        self.request(&messages, outcome).await
     }
 
-    /// Sends the messages and reads up to ReadyForQuery.
-    async fn request(&mut self, messages: &[u8]) -> Result<Outcome, Error> {
-        let (started, mut outcome) = (Instant::now(), Outcome::default());
+    /// Sends the messages and reads up to ReadyForQuery. After an error, `outcome` has what has
+    /// arrived until then.
+    async fn request(&mut self, messages: &[u8], outcome: &mut Outcome) -> Result<(), Error> {
+        let started = Instant::now();
         self.0.send(messages).await?;
         loop {
             match self.0.receive().await? {
-                Message::ReadyForQuery(status) => {
-                    outcome.transaction = status;
+                Message::ReadyForQuery(_) => {
                     outcome.elapsed_ms = started.elapsed().as_secs_f64() * 1e3;
-                    return Ok(outcome);
+                    return Ok(());
                 }
                 Message::RowDescription(columns) => outcome.begin_rows(columns),
                 Message::DataRow(row) => outcome.push_row(&row),

@@ -1,7 +1,11 @@
 //! The database server's response to one console request, truncated to a bounded size.
 
-use pg_client::{Diagnostic, Row, TransactionStatus};
-use serde::{Serialize, Serializer};
+use std::collections::BTreeMap;
+
+use pg_client::{Diagnostic, Row};
+use serde::Serialize;
+
+use crate::editor::Fate;
 
 /// The maximum number of rows to keep from one statement's result.
 const MAXIMUM_ROWS: usize = 1_000;
@@ -46,14 +50,6 @@ impl ServerMessage {
     }
 }
 
-fn serialize_status<S: Serializer>(status: &TransactionStatus, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(match status {
-        TransactionStatus::Idle => "idle",
-        TransactionStatus::InTransaction => "open",
-        TransactionStatus::Failed => "failed",
-    })
-}
-
 #[derive(Debug, Serialize)]
 pub struct Column {
     name: String,
@@ -68,6 +64,7 @@ pub struct Table {
     /// The number of further rows that were dropped because of the size limits.
     omitted_rows: u64,
     tag: String,
+    fate: Option<Fate>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -75,12 +72,14 @@ pub struct Outcome {
     pub results: Vec<Table>,
     /// The number of results that were dropped because of `MAXIMUM_TABLES`. The dropped results
     /// came just before the last entry of `results`.
-    omitted_results: u64,
+    omitted_results: usize,
+    /// How many of the dropped results have each fate.
+    omitted_fates: BTreeMap<Fate, usize>,
     pub notices: Vec<ServerMessage>,
     omitted_notices: u64,
     pub error: Option<ServerMessage>,
-    #[serde(serialize_with = "serialize_status")]
-    pub transaction: TransactionStatus,
+    /// The fate of the statement that has failed, or of all that have got no answer.
+    unfinished_fate: Option<Fate>,
     pub elapsed_ms: f64,
     #[serde(skip)]
     current: Table,
@@ -148,6 +147,26 @@ impl Outcome {
             self.omitted_results += 1;
         }
         self.results.push(Table { tag, ..std::mem::take(&mut self.current) });
+    }
+
+    /// The number of statements that have completed.
+    pub fn completed(&self) -> usize {
+        self.results.len() + self.omitted_results
+    }
+
+    /// `completed` has an entry for each statement that has completed.
+    pub fn set_fates(&mut self, completed: &[Option<Fate>], unfinished: Option<Fate>) {
+        let mut fates = completed.iter().copied();
+        if let Some((last, first)) = self.results.split_last_mut() {
+            last.fate = fates.next_back().flatten();
+            for table in first {
+                table.fate = fates.next().flatten();
+            }
+        }
+        for fate in fates.flatten() {
+            *self.omitted_fates.entry(fate).or_default() += 1;
+        }
+        self.unfinished_fate = unfinished;
     }
 
     pub fn push_notice(&mut self, notice: ServerMessage) {

@@ -8,7 +8,7 @@ import * as format from "../format.js";
 import { viewPanel } from "../table.js";
 
 /** @type {Record<string, Tone>} */
-const TONES = { silence: "bad", disk: "warning", repair: "warning", join: "good", return: "good" };
+const TONES = { quorum: "bad", silence: "bad", disk: "warning", repair: "warning", join: "good", return: "good" };
 
 /**
  * @param {() => void} refresh

@@ -31,7 +31,7 @@ export function schemaPage() {
   async function reload() {
     try {
       const { rows } = await api.view("databases", { node: picker.node() });
-      setOptions(database, rows.map((row) => [row.datname ?? "", row.datname ?? ""]));
+      offerDatabases(database, rows.map((row) => row.datname ?? ""));
       relations = await api.view("relations", target());
       showList();
       await showDetails();
@@ -49,9 +49,12 @@ export function schemaPage() {
     if (relation.oid === selected) render(details, relationCard(relation, columns.rows, definitions.rows));
   }
 
-  const initial = api.session()?.database ?? "";
+  const initial = sessionStorage.getItem(api.DATABASE_KEY) ?? api.session()?.database ?? "";
   setOptions(database, [[initial, initial]]);
-  database.addEventListener("change", reload);
+  database.addEventListener("change", () => {
+    sessionStorage.setItem(api.DATABASE_KEY, database.value);
+    reload();
+  });
   filter.addEventListener("input", showList);
   onAction(list, (/** @type {{ oid: string }} */ { oid }) => {
     selected = oid === selected ? "" : oid;
@@ -67,6 +70,16 @@ export function schemaPage() {
     show: picker.show,
     load: async () => (isLoaded ? undefined : reload()),
   };
+}
+
+/**
+ * Keeps the selected database even if it is gone, because statements would otherwise run in another one.
+ * @param {HTMLSelectElement} select
+ * @param {string[]} names
+ */
+function offerDatabases(select, names) {
+  const offered = names.includes(select.value) ? names : [select.value, ...names];
+  setOptions(select, offered.map((name) => [name, names.includes(name) ? name : `${name} (not available)`]));
 }
 
 /**

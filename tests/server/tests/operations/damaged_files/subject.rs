@@ -27,7 +27,7 @@ const FIRST_COMMITS: u32 = 140;
 const FILLER: &str = "create table if not exists filler as
     select repeat('abcdefghij', 100000) from generate_series(1, 10)";
 /// The files that describe a process, which every start may write.
-const REWRITTEN: [&str; 2] = ["lock", "running.json"];
+const REWRITTEN: [&str; 3] = ["last-quorum", "lock", "running.json"];
 
 /// Why a node does not serve all rows.
 #[derive(Debug)]
