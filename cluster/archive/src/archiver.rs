@@ -61,6 +61,7 @@ pub struct Archiver {
     /// The archive's end timestamp when orphaned files were last deleted. The mutex is held while a
     /// maintenance job runs.
     swept_at: Mutex<Option<Timestamp>>,
+    failed_deletion: Mutex<Option<maintenance::FailedDeletion>>,
     /// Whether the last maintenance job failed.
     has_failed: AtomicBool,
     is_stopped: AtomicBool,
@@ -102,6 +103,7 @@ impl Archiver {
             stream,
             checked_until,
             swept_at,
+            failed_deletion: Mutex::default(),
             has_failed,
             is_stopped,
         })

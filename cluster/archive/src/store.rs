@@ -5,6 +5,7 @@ mod ca_bundle;
 mod directory;
 mod location;
 mod profile;
+mod refusal;
 mod requests;
 #[cfg(test)]
 mod s3_tests;
@@ -31,7 +32,7 @@ pub trait Store: std::fmt::Display + Send + Sync {
     /// Full names and sizes of the objects in a folder, in any order.
     fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
 
-    /// Deletes the named objects. Missing ones are ignored.
+    /// Deletes the named objects. Missing ones are ignored. After an error, some may be deleted.
     fn delete(&self, names: Vec<String>) -> Result<()>;
 
     /// The number of reads to run concurrently.

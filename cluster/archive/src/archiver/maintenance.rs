@@ -17,6 +17,15 @@ use crate::manifest::{Edit, Update};
 use crate::source;
 
 const SWEEP_INTERVAL_NANOS: u64 = 3_600 * 1_000_000_000;
+/// While deletions fail, the interval between sweeps doubles from this one to the usual one.
+const FIRST_RETRY_NANOS: u64 = 5 * 1_000_000_000;
+
+/// The last sweep could not delete all orphaned files. That delays no other job, because a bucket
+/// that protects its objects can refuse for weeks.
+pub(super) struct FailedDeletion {
+    error: Error,
+    retry_nanos: u64,
+}
 
 type RowSink<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
 
@@ -27,9 +36,14 @@ impl Archiver {
         let mut swept_at = self.swept_at.lock();
         let manifest = self.archive.manifest();
         let tip = manifest.tip().ok_or(Error::Fenced)?.watermark;
-        let interval = long_timers::nanos(SWEEP_INTERVAL_NANOS);
+        let usual = long_timers::nanos(SWEEP_INTERVAL_NANOS);
+        let retry = self.failed_deletion.lock().as_ref().map(|failed| failed.retry_nanos);
+        let interval = retry.map_or(usual, |retry| retry.min(usual));
         if swept_at.is_none_or(|last| tip.nanos_since(last) >= interval) {
-            self.sweep()?;
+            let failure = self.archive.objects().store().delete(self.find_orphans()?).err();
+            let retry_nanos = if retry.is_some() { interval * 2 } else { FIRST_RETRY_NANOS };
+            *self.failed_deletion.lock() =
+                failure.map(|error| FailedDeletion { error, retry_nanos });
             *swept_at = Some(tip);
             return Ok(true);
         }
@@ -50,9 +64,9 @@ impl Archiver {
             Some(Job::Expire(cutoff)) => self.update(Update::Expire { cutoff }),
         };
         self.has_failed.store(done.is_err(), Ordering::Relaxed);
-        // After a failure, clear `swept_at`, so that the next call starts with `sweep`, which
+        // After a failure, clear `swept_at`, so that the next call starts with a sweep, which
         // deletes orphaned files. The failed job may have left a manifest edit with an unknown
-        // outcome. `sweep` commits another edit, after which that outcome is known.
+        // outcome. The sweep commits another edit, after which that outcome is known.
         done.map(|()| true).inspect_err(|_| *swept_at = None)
     }
 
@@ -62,11 +76,16 @@ impl Archiver {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Deletes orphaned layer files, which the manifest does not list. To make this safe, it first
+    /// Why the last sweep could not delete all orphaned files.
+    pub fn deletion_error(&self) -> Option<Error> {
+        self.failed_deletion.lock().as_ref().map(|failed| failed.error.clone())
+    }
+
+    /// Lists the layer files that the manifest does not list. To make their deletion safe, it first
     /// advances the archive's epoch, at a moment when no layer is being uploaded. The manifest
     /// accepts only layers that were written in the current epoch, so no later edit can refer to a
     /// deleted file.
-    fn sweep(&self) -> Result<()> {
+    fn find_orphans(&self) -> Result<Vec<String>> {
         let shipping = self.stream.lock();
         self.archive.commit(&Edit::Claim { writer: self.writer, epoch: self.epoch()? + 1 })?;
         let manifest = self.archive.manifest();
@@ -79,7 +98,7 @@ impl Archiver {
         };
         let store = self.archive.objects().store();
         let names = store.list(layer::FOLDER)?.into_iter().map(|(name, _)| name);
-        store.delete(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())
+        Ok(names.filter(|name| LayerId::of_file(name).is_some_and(is_orphan)).collect())
     }
 
     /// If `error` reports damaged data, records the damage in the manifest, which schedules a new

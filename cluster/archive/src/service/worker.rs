@@ -220,7 +220,8 @@ async fn maintain(service: Arc<BackupService>, archiver: Arc<Archiver>) {
         {
             let mut state = service.state.lock();
             if result.is_err() || !archiver.has_failed_job() {
-                let error = result.as_ref().err().or(scrub_error.as_ref());
+                let lasting = scrub_error.clone().or(archiver.deletion_error());
+                let error = result.as_ref().err().or(lasting.as_ref());
                 note(&mut state.maintenance_error, error);
             }
             if result != Ok(false) {

@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::requests::{Failure, Requests};
-use super::{Activity, Location, Store, directory};
+use super::{Activity, Location, Store, directory, refusal};
 use crate::envelope::{HEADER, HEADER_COPY};
 use crate::error::{Error, Result};
 
@@ -80,7 +80,20 @@ impl Bucket {
     }
 
     fn failure(&self, error: &(dyn std::error::Error + 'static)) -> Error {
-        Error::Unavailable(format!("{self}: {}", describe(error)))
+        let cause = match &self.requests {
+            Some(requests) => requests.describe(error),
+            None => refusal::with_cause(error),
+        };
+        Error::Unavailable(format!("{self}: {cause}"))
+    }
+
+    /// Whether a failed read proves that the object does not exist. On S3 the status 404 does not:
+    /// a missing bucket, a proxy and the service that issues keys send it too.
+    fn is_missing(&self, error: &object_store::Error) -> bool {
+        match self.location {
+            Location::Directory(_) => is_not_found(error),
+            Location::S3(_) => refusal::has_code(error, &["NoSuchKey"]),
+        }
     }
 
     fn s3_parts(&self, name: &str) -> (Arc<dyn ObjectStore>, Path, Arc<Requests>) {
@@ -103,13 +116,8 @@ impl Bucket {
     }
 }
 
-pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let cause = std::iter::successors(error.source(), |error| error.source()).last();
-    if let Some(cause) = cause.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
-        text = format!("{text}: {cause}");
-    }
-    without_body(&text)
+fn is_not_found(error: &object_store::Error) -> bool {
+    matches!(error, object_store::Error::NotFound { .. })
 }
 
 type Attempt<T> = std::result::Result<T, Failure>;
@@ -139,8 +147,11 @@ async fn get(
     let options = GetOptions { range: range.clone().map(Into::into), ..GetOptions::default() };
     let begin = async {
         let found = client.get_opts(path, options).await;
-        if let Some(range) = range.filter(|_| found.is_err())
-            && client.head(path).await?.size <= range.start
+        // A range that begins after the object's end is refused. If the HEAD request fails too, the
+        // first error counts, because only that one has a body with the cause.
+        if let Some(range) = range
+            && found.as_ref().is_err_and(|error| !is_not_found(error))
+            && client.head(path).await.is_ok_and(|object| object.size <= range.start)
         {
             return Ok(None);
         }
@@ -159,12 +170,12 @@ async fn get(
     })
 }
 
-/// Replaces the XML error document in an S3 error message with its error code, because the document
-/// can echo the access key and the session token.
-fn without_body(message: &str) -> String {
-    let Some((before, body)) = message.split_once('<') else { return message.to_owned() };
-    let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
-    format!("{before}{}", code.unwrap_or_default())
+/// Returns the first failure. An object that the store refuses to delete keeps no other object from
+/// being deleted.
+async fn delete(client: &dyn ObjectStore, paths: Vec<Path>, requests: &Requests) -> Attempt<()> {
+    let results = client.delete_stream(futures::stream::iter(paths).map(Ok).boxed());
+    let results = requests.collect(BATCH_BYTES, results.map(Ok).boxed()).await?;
+    results.into_iter().find_map(|result| result.err()).map_or(Ok(()), |error| Err(error.into()))
 }
 
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
@@ -226,7 +237,7 @@ impl Store for Bucket {
                     .increment(bytes.len() as u64);
                 Ok(bytes)
             }
-            Err(Failure::Store(object_store::Error::NotFound { .. })) => {
+            Err(Failure::Store(error)) if self.is_missing(&error) => {
                 self.check_mounted(name).and(Err(Error::Missing(name.to_owned())))
             }
             Err(error) => Err(self.failure(&error)),
@@ -257,13 +268,10 @@ impl Store for Bucket {
         let paths: Vec<Path> = names.iter().map(|name| self.path(name)).collect();
         let (client, _, requests) = self.s3_parts("");
         let deleted = self.run(async move {
-            let attempt = || {
-                let paths = futures::stream::iter(paths.clone()).map(Ok).boxed();
-                requests.collect(BATCH_BYTES, client.delete_stream(paths))
-            };
+            let attempt = || delete(&*client, paths.clone(), &requests);
             requests.repeat(attempt).await
         })?;
-        deleted.map(drop).map_err(|error| self.failure(&error))
+        deleted.map_err(|error| self.failure(&error))
     }
 
     fn is_metered(&self) -> bool {
@@ -287,14 +295,5 @@ impl Store for Bucket {
             Location::Directory(_) => 1,
             Location::S3(_) => S3_CONCURRENCY,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn s3_error_document_is_reduced_to_its_code() {
-        let message = "403: <Error><Code>ExpiredToken</Code><Token-0>hush</Token-0></Error>";
-        assert_eq!(super::without_body(message), "403: ExpiredToken");
     }
 }

@@ -7,18 +7,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
 use object_store::{ClientConfigKey, RetryConfig};
 use serde::{Deserialize, Serialize};
-use url::Url;
+use url::{Position, Url};
 
 use super::bucket::Bucket;
+use super::refusal::Secrets;
 use super::requests::{Requests, UPLOAD_RATE};
 use super::{Store, ca_bundle, profile};
 use crate::error::{Error, Result};
 
-/// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region` and
-/// `credentials=instance`.
+/// This parameter is stored and sent as the URL's fragment. Backup needs no cluster version, and
+/// binaries up to 0.6.0 refuse an unknown parameter. They ignore a fragment, and send no checksum.
+const NO_CHECKSUM: &str = "checksum=off";
+
+/// A directory, or `s3://BUCKET/PREFIX` with the optional parameters `endpoint`, `region`,
+/// `credentials=instance` and `checksum=off`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Location {
@@ -79,13 +84,19 @@ impl FromStr for Location {
         for (name, value) in url.query_pairs() {
             match (&*name, &*value) {
                 ("endpoint", endpoint) => check_endpoint(endpoint)?,
-                ("region", _) | ("credentials", "instance") => {}
+                ("region", _) | ("credentials", "instance") | ("checksum", "off") => {}
                 _ => {
                     return Err(invalid(
-                        "the parameters are endpoint, region and credentials=instance",
+                        "the parameters are endpoint, region, credentials=instance and checksum=off",
                     ));
                 }
             }
+        }
+        if url.query_pairs().any(|pair| pair.0 == "checksum") {
+            let pairs = url.query().unwrap_or_default().split('&');
+            let others = pairs.filter(|pair| *pair != NO_CHECKSUM).collect::<Vec<_>>().join("&");
+            url.set_query((!others.is_empty()).then_some(&*others));
+            url.set_fragment(Some(NO_CHECKSUM));
         }
         let path = url.path().trim_end_matches('/').to_owned();
         url.set_path(&path);
@@ -97,6 +108,10 @@ impl fmt::Display for Location {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Location::Directory(path) => path.display().fmt(formatter),
+            Location::S3(url) if url.fragment() == Some(NO_CHECKSUM) => {
+                let separator = if url.query().is_some() { '&' } else { '?' };
+                write!(formatter, "{}{separator}{NO_CHECKSUM}", &url[..Position::AfterQuery])
+            }
             Location::S3(url) => url.fmt(formatter),
         }
     }
@@ -112,7 +127,10 @@ impl TryFrom<String> for Location {
 
 impl From<Location> for String {
     fn from(location: Location) -> String {
-        location.to_string()
+        match location {
+            Location::Directory(_) => location.to_string(),
+            Location::S3(url) => url.into(),
+        }
     }
 }
 
@@ -123,17 +141,19 @@ impl Location {
             Location::Directory(path) => Bucket::directory(path).map_err(invalid)?,
             Location::S3(url) => {
                 let mut builder = AmazonS3Builder::from_env();
+                let secrets = Arc::<Secrets>::default();
                 if !has_credentials(&builder)
                     && !url.query_pairs().any(|pair| pair.0 == "credentials")
                 {
-                    builder = profile::apply(builder, |name| std::env::var(name).ok())?;
+                    builder =
+                        profile::apply(builder, |name| std::env::var(name).ok(), secrets.clone())?;
                 }
                 if let Some(path) =
                     std::env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty())
                 {
                     builder = ca_bundle::apply(builder, path.into());
                 }
-                connect_s3(builder, url, &UPLOAD_RATE)?
+                connect_s3(builder, url, &UPLOAD_RATE, secrets)?
             }
         }))
     }
@@ -145,13 +165,17 @@ pub(super) fn connect_s3(
     builder: AmazonS3Builder,
     url: &Url,
     rate: &'static AtomicU64,
+    secrets: Arc<Secrets>,
 ) -> Result<Bucket> {
+    for setting in [Setting::AccessKeyId, Setting::SecretAccessKey, Setting::Token] {
+        secrets.add(&builder.get_config_value(&setting).unwrap_or_default());
+    }
     let timeout = Setting::Client(ClientConfigKey::Timeout);
     let silence =
         humantime::parse_duration(&builder.get_config_value(&timeout).unwrap_or_default())
             .map_err(|error| Error::Invalid(format!("invalid AWS_TIMEOUT: {error}")))?;
     let builder = configure(builder, url)?.with_config(timeout, "1day");
-    Bucket::s3(builder, url, Requests::new(silence, rate)).map_err(invalid)
+    Bucket::s3(builder, url, Requests::new(silence, rate, secrets)).map_err(invalid)
 }
 
 fn has_credentials(builder: &AmazonS3Builder) -> bool {
@@ -187,6 +211,12 @@ fn configure(mut builder: AmazonS3Builder, url: &Url) -> Result<AmazonS3Builder>
             is_plain.to_string(),
         );
     }
+    // A bucket with Object Lock refuses an upload without a checksum. The signature needs this hash
+    // anyway.
+    if url.fragment() != Some(NO_CHECKSUM) && builder.get_config_value(&Setting::Checksum).is_none()
+    {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     let retry = RetryConfig {
         max_retries: 4,
         retry_timeout: Duration::from_secs(10),
@@ -215,9 +245,23 @@ mod tests {
             "s3:/b",
             "s3://k:hush@b",
             "s3://b?key=hush",
+            "s3://b?checksum=hush",
             "s3://b?endpoint=http://k:hush@h",
         ] {
             assert!(!text.parse::<Location>().expect_err(text).to_string().contains("hush"));
+        }
+    }
+
+    #[test]
+    fn checksum_parameter_is_stored_in_a_form_that_earlier_binaries_accept() {
+        for (text, stored) in [
+            ("s3://b/p?checksum=off", "s3://b/p#checksum=off"),
+            ("s3://b/p?region=north&checksum=off", "s3://b/p?region=north#checksum=off"),
+        ] {
+            let location: Location = text.parse().expect(text);
+            assert_eq!(location.to_string(), text);
+            assert_eq!(String::from(location.clone()), stored);
+            assert_eq!(stored.parse::<Location>(), Ok(location));
         }
     }
 

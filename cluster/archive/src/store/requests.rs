@@ -6,6 +6,7 @@
 //! stopped reading.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use object_store::client::HttpError;
 use parking_lot::Mutex;
 
 use super::Activity;
+use super::refusal::{self, Secrets};
 
 /// The initial and the minimum expected upload rate, in bytes per second. The initial rate is also
 /// the maximum.
@@ -28,6 +30,15 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// retries.
 const THROTTLED_ATTEMPTS: u32 = 14;
 const BROKEN_ATTEMPTS: u32 = 4;
+/// The codes with which S3 refuses keys that have just expired, or were read while a program wrote
+/// them. The next attempt reads the keys again.
+const WRONG_KEYS: [&str; 5] = [
+    "ExpiredToken",
+    "InvalidToken",
+    "TokenRefreshRequired",
+    "InvalidAccessKeyId",
+    "SignatureDoesNotMatch",
+];
 
 /// The expected upload rate in bytes per second. It is global, because all archives that a process
 /// opens share one network link.
@@ -45,18 +56,14 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether the error is a timeout, throttling or a temporary server error. The HTTP status is
-    /// parsed from the message, because `object_store` keeps the type that holds it private.
+    /// Whether the error is a timeout, throttling or a temporary server error.
     fn is_throttled(error: &object_store::Error) -> bool {
-        let text = error.to_string();
-        let status = text.split_once("status code: ").map_or("", |(_, status)| status);
-        ["408", "429", "500", "502", "503", "504"].iter().any(|code| status.starts_with(code))
-            || status.contains("<Code>RequestTimeout<")
+        matches!(refusal::status(error), Some(408 | 429 | 500 | 502..=504))
+            || refusal::has_code(error, &["RequestTimeout"])
     }
 
     fn is_broken(error: &object_store::Error) -> bool {
-        let first: &(dyn std::error::Error + 'static) = error;
-        std::iter::successors(Some(first), |one| one.source()).any(|one| one.is::<HttpError>())
+        refusal::causes(error).any(|cause| cause.is::<HttpError>())
     }
 }
 
@@ -70,12 +77,18 @@ pub struct Requests {
     begun: AtomicU64,
     /// The requests in flight, each with its last failure.
     running: Mutex<BTreeMap<u64, Option<String>>>,
+    secrets: Arc<Secrets>,
 }
 
 impl Requests {
-    pub fn new(silence: Duration, rate: &'static AtomicU64) -> Requests {
+    pub fn new(silence: Duration, rate: &'static AtomicU64, secrets: Arc<Secrets>) -> Requests {
         let (has_answered, begun, running) = Default::default();
-        Requests { silence, rate, has_answered, begun, running }
+        Requests { silence, rate, has_answered, begun, running, secrets }
+    }
+
+    /// Describes a failure without the keys of these requests.
+    pub fn describe(&self, failure: &(dyn std::error::Error + 'static)) -> String {
+        self.secrets.describe(failure)
     }
 
     pub fn activity(&self) -> Activity {
@@ -171,6 +184,7 @@ impl Requests {
                 Failure::Store(error) if Failure::is_throttled(error) => THROTTLED_ATTEMPTS,
                 _ if !self.has_answered.load(Ordering::Relaxed) => 1,
                 Failure::Timeout(_) => BROKEN_ATTEMPTS,
+                Failure::Store(error) if refusal::has_code(error, &WRONG_KEYS) => BROKEN_ATTEMPTS,
                 Failure::Store(error) if survives_breaks && Failure::is_broken(error) => {
                     BROKEN_ATTEMPTS
                 }
@@ -183,7 +197,7 @@ impl Requests {
             // A 409 Conflict on the first attempt is normal, so it is not shown as a failure in the
             // backup status.
             if attempts > 1 || !matches!(failure, Failure::Conflict) {
-                self.running.lock().insert(id, Some(super::bucket::describe(&failure)));
+                self.running.lock().insert(id, Some(self.describe(&failure)));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_PAUSE);

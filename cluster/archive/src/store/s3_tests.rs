@@ -1,5 +1,7 @@
-//! Tests of the S3 client against a mock server that throttles, reports conflicts, is slow or stops
-//! responding.
+//! Tests of the S3 client against a mock server that throttles, reports conflicts, refuses requests,
+//! is slow or stops responding.
+
+mod refusals;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,6 +20,18 @@ use super::{Activity, Store};
 const SILENCE: Duration = Duration::from_secs(3);
 const NEVER_SILENT: Duration = Duration::from_secs(60);
 const BODY: &[u8] = b"0123456789abcdefghij";
+const HEADERS: &str =
+    "Connection: close\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
+
+/// Returns the request's line, headers and body.
+fn read_request(reader: &mut impl BufRead) -> io::Result<String> {
+    let mut request = String::new();
+    while reader.read_line(&mut request)? > 2 {}
+    let length =
+        request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    reader.take(length.unwrap_or(0)).read_to_string(&mut request)?;
+    Ok(request)
+}
 
 #[derive(Clone, Copy)]
 enum Reply {
@@ -52,7 +66,7 @@ impl Server {
                 format!("{}s", silence.as_secs()),
             );
         let url = format!("s3://b/p?endpoint={endpoint}").parse().expect("a URL");
-        let bucket = connect_s3(builder, &url, rate).expect("a client");
+        let bucket = connect_s3(builder, &url, rate, Arc::default()).expect("a client");
         let server = Arc::new(Server { bucket, script: script.to_vec(), seen: Mutex::default() });
         let serving = server.clone();
         std::thread::spawn(move || {
@@ -65,11 +79,8 @@ impl Server {
     }
 
     fn answer(&self, mut stream: &TcpStream) -> io::Result<()> {
-        let (mut reader, mut head) = (BufReader::new(stream), String::new());
-        while reader.read_line(&mut head)? > 2 {}
-        let length =
-            head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        io::copy(&mut reader.by_ref().take(length.unwrap_or(0)), &mut io::sink())?;
+        let mut reader = BufReader::new(stream);
+        let mut head = read_request(&mut reader)?;
         let reply = if head.starts_with("HEAD") {
             Reply::Status(404)
         } else {
@@ -82,11 +93,9 @@ impl Server {
             Reply::Trickle => (200, SILENCE * 2 / BODY.len() as u32),
             Reply::Silence => return reader.read_line(&mut head).map(drop),
         };
-        let headers =
-            "Connection: close\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
         write!(
             stream,
-            "HTTP/1.1 {status} X\r\n{headers}\r\nContent-Length: {}\r\n\r\n",
+            "HTTP/1.1 {status} X\r\n{HEADERS}\r\nContent-Length: {}\r\n\r\n",
             BODY.len()
         )?;
         BODY.iter().try_for_each(|byte| {
@@ -116,7 +125,7 @@ fn ca_bundle_must_be_readable_unless_the_endpoint_has_no_tls() {
             AmazonS3Builder::new().with_access_key_id("key").with_secret_access_key("secret");
         let builder = super::ca_bundle::apply(builder, folder.path().join("missing.pem"));
         let url = format!("s3://b/p?endpoint={scheme}://127.0.0.1:1").parse().expect("a URL");
-        connect_s3(builder, &url, &RATE).map(drop)
+        connect_s3(builder, &url, &RATE, Arc::default()).map(drop)
     };
     assert_eq!(connect("http"), Ok(()));
     assert!(connect("https").is_err_and(|error| error.to_string().contains("AWS_CA_BUNDLE")));

@@ -52,6 +52,32 @@ fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
 }
 
 #[test]
+fn refused_deletions_are_reported_and_delay_no_other_maintenance() {
+    let (mut database, store, mut archiver) = settled(ClusterVersion::V3);
+    *store.refuses_deletes.lock() = true;
+    let mut random = StdRng::seed_from_u64(2);
+    for _ in 0..2 {
+        for _ in 0..20 {
+            database.work(&mut random, 2, 1);
+            archiver.ship().expect("ships");
+        }
+        let before = store.bytes("layers");
+        // Each new archiver begins with a sweep.
+        archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
+        settle(&archiver, DAY).expect("settles");
+        assert!(store.bytes("layers") > before, "no layers were merged");
+    }
+    assert!(archiver.deletion_error().is_some());
+    *store.refuses_deletes.lock() = false;
+    let with_orphans = store.bytes("layers");
+    idle(&mut database, 60);
+    archiver.ship().expect("ships");
+    settle(&archiver, DAY).expect("settles");
+    assert_eq!(archiver.deletion_error(), None);
+    assert!(store.bytes("layers") < with_orphans);
+}
+
+#[test]
 fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once() {
     let (mut database, store, archiver) = settled(ClusterVersion::V3);
     let (mut clock, mut scrubber) = (ExpiryClock::default(), Scrubber::default());

@@ -28,6 +28,7 @@ type Interruption = Box<dyn FnOnce() + Send>;
 pub struct TestStore {
     pub objects: Mutex<BTreeMap<String, Bytes>>,
     pub is_read_only: Mutex<bool>,
+    pub refuses_deletes: Mutex<bool>,
     pub is_metered: Mutex<bool>,
     pub requests: Mutex<u64>,
     fault: Mutex<Option<(usize, Fault)>>,
@@ -143,6 +144,9 @@ impl Store for TestStore {
     }
 
     fn delete(&self, names: Vec<String>) -> Result<()> {
+        if *self.refuses_deletes.lock() && !names.is_empty() {
+            return outage();
+        }
         names
             .iter()
             .try_for_each(|name| self.admit().map(|()| drop(self.objects.lock().remove(name))))
