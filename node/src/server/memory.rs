@@ -119,18 +119,19 @@ fn ram_bytes(meminfo: &str) -> Option<u64> {
 }
 
 /// The lowest memory limit of the process's cgroup and its ancestors. Supports cgroup versions 1
-/// and 2.
+/// and 2. `memory.high` is a limit too, because the kernel stalls a process that exceeds it.
 fn cgroup_bytes(mount: &Path, membership: &str) -> Option<u64> {
     let of_hierarchy = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let file = match controllers {
-            "" => "memory.max",
-            "memory" => "memory.limit_in_bytes",
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            "memory" => &["memory.limit_in_bytes"],
             _ => return None,
         };
         let limit = |group: &Path| {
-            let text = std::fs::read_to_string(mount.join(controllers).join(group).join(file));
-            text.ok()?.trim().parse::<u64>().ok()
+            let folder = mount.join(controllers).join(group);
+            let texts = files.iter().flat_map(|file| std::fs::read_to_string(folder.join(file)));
+            texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
         };
         Path::new(group).ancestors().filter_map(limit).min()
     };
@@ -147,12 +148,16 @@ mod tests {
         for (group, file, limit) in [
             ("pod", "memory.max", "2000\n"),
             ("pod/node", "memory.max", "max\n"),
+            ("pod/node", "memory.high", "max\n"),
+            ("pod/unit", "memory.max", "1500\n"),
+            ("pod/unit", "memory.high", "1000\n"),
             ("memory", "memory.limit_in_bytes", "3000\n"),
         ] {
             std::fs::create_dir_all(mount.path().join(group)).expect("created");
             std::fs::write(mount.path().join(group).join(file), limit).expect("written");
         }
         assert_eq!(cgroup_bytes(mount.path(), "0::/pod/node\n"), Some(2000));
+        assert_eq!(cgroup_bytes(mount.path(), "0::/pod/unit/node\n"), Some(1000));
         assert_eq!(cgroup_bytes(mount.path(), "3:cpu:/pod\n4:memory:/docker/1\n"), Some(3000));
         assert_eq!(cgroup_bytes(mount.path(), "0::/\n"), None);
     }
