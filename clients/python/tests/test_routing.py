@@ -1,5 +1,6 @@
 """Routing and connection strings. Host `a2` is node 2 of cluster `a`, in region `a`."""
 
+import math
 from dataclasses import replace
 from typing import Any
 
@@ -40,10 +41,31 @@ def chosen(routing: Routing) -> tuple[str, ...]:
 
 
 def primary_and_standby(**options: Any) -> Routing:
+    """Standbys serve reads, unless the options change that."""
+    options.setdefault("max_lag", math.inf)
     routing = Routing(map(address, ["a1", "alias"]), **options)
     for host, role in [("a1", "primary"), ("a2", "primary"), ("b1", "standby")]:
         hear(routing, host, role)
     return routing
+
+
+def test_without_max_lag_an_unreachable_primary_leaves_no_reader() -> None:
+    routing = primary_and_standby(max_lag=None)
+    assert chosen(routing) == ("a1 a2", "a1 a2")
+    hear(routing, "a2", "primary", is_read_only=True)
+    assert chosen(routing) == ("a1", "a2")
+    routing.failed(address("a1"), "no answer", Health.SILENT)
+    routing.failed(address("a2"), "refused")
+    assert chosen(routing) == ("", "")
+
+
+@pytest.mark.parametrize(
+    "news", [("a1", "switching", 1), ("b1", "primary", 1), ("a1", "fenced", 2)]
+)
+def test_without_max_lag_a_disputed_primary_gets_no_reads(news: tuple[str, str, int]) -> None:
+    routing = primary_and_standby(max_lag=None)
+    hear(routing, *news)
+    assert chosen(routing) == ("", "")
 
 
 def test_a_standby_that_has_diverged_gets_no_reads() -> None:

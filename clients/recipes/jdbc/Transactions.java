@@ -27,6 +27,7 @@ public final class Transactions {
         }
     }
 
+    // Only the primary gives an id, so even a body that only reads never succeeds on a standby.
     // The timeout ends a session whose COMMIT never arrives, which makes its outcome final.
     private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
             + "set_config('idle_in_transaction_session_timeout', '5s', true)";

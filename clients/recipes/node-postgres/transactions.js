@@ -5,12 +5,15 @@
 const { setTimeout: sleep } = require('node:timers/promises');
 const pg = require('pg');
 
+// Only the primary gives an id, so even a body that only reads never succeeds on a standby.
 // The id exceeds 2^53, so it stays a string. The timeout ends a session whose COMMIT never arrives.
 const BEFORE_COMMIT =
   "SELECT pg_current_xact_id()::text AS id, set_config('idle_in_transaction_session_timeout', '5s', true)";
 const CONFLICTS = ['40001', '40P01'];
 const OVERLOAD = ['53000', '53300'];
 const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03', '57P05'];
+// The form of a JSON Web Token. The prefixes are the base64 of "{" and then a quoted name, a space or a newline.
+const TOKEN = /^\s*(eyJ|eyA|ewo)[^.]*\.[^.]*\.[^.]*$/;
 
 /** @typedef {(text: string, values?: unknown[]) => Promise<pg.QueryResult>} Query */
 
@@ -29,6 +32,22 @@ class NodeError extends Error {}
 /** @param {unknown} error */
 const sqlstate = (error) => (error instanceof pg.DatabaseError && error.code) || '';
 
+/**
+ * Any server that gets a token can log in with it.
+ * @param {pg.PoolConfig} host
+ */
+function checkTokenProtection(host) {
+  // A client combines the options with the connection string and the environment.
+  const { password, ssl } = /** @type {pg.ClientConfig} */ (new pg.Client(host));
+  if (typeof password !== 'function' && !TOKEN.test(password ?? '')) return;
+  const options = typeof ssl === 'object' ? ssl : {};
+  // A connection string sets this function only to skip the host name.
+  const skipsHostName = host.connectionString && options.checkServerIdentity;
+  if (!ssl || options.rejectUnauthorized === false || skipsHostName) {
+    throw new TypeError('a token or password callback needs verified TLS; give ssl: { ca }');
+  }
+}
+
 class Transactions {
   #pools;
   #current;
@@ -39,6 +58,7 @@ class Transactions {
    *   slowest statement; it is how long a silent node blocks a transaction.
    */
   constructor(hosts, timeoutMs = 60_000) {
+    hosts.forEach(checkTokenProtection);
     const defaults = { connectionTimeoutMillis: 5_000, query_timeout: 30_000, keepAlive: true };
     // Without listeners, the loss of a connection between two queries would end the process.
     this.#pools = hosts.map((host) =>

@@ -9,7 +9,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use crate::connector::Address;
 use crate::error::{Error, describe};
-use crate::password::PasswordCallback;
+use crate::password::{PasswordCallback, is_token};
 use crate::tls::TlsOptions;
 
 /// The options of a [`Pool`](crate::Pool). Parse a `postgresql://` URL, then set fields.
@@ -25,13 +25,16 @@ pub struct Config {
     /// Called for every new connection, including those for probes; its result replaces the
     /// password in `postgres`. A call may take up to `connect_timeout`. While it fails, the pool
     /// goes on with the connections that it has. Default: none.
+    ///
+    /// With a callback, or a password that is a token, TLS is required and the certificate and host
+    /// name are verified, whatever `sslmode` says. `sslmode=disable` is then an error.
     pub password_callback: Option<PasswordCallback>,
     /// The TLS configuration. Used unless `sslmode` is `disable`.
     pub tls: rustls::ClientConfig,
     /// The preferred region. By default, the nodes with the shortest round trip are preferred.
     pub region: Option<String>,
-    /// The pool sends no reads to a standby that lags by more than this. By default there is no
-    /// limit.
+    /// Lets standbys serve reads while they lag by no more than this. By default, only the primary
+    /// serves reads, so a read sees every commit that was acknowledged before it began.
     pub max_lag: Option<Duration>,
     /// Whether the pool also uses nodes that it discovers, besides the configured hosts. Default:
     /// true.
@@ -51,8 +54,7 @@ pub struct Config {
     /// [`Pool::read`](crate::Pool::read). If it is `None`, they use the session's default level.
     pub isolation: Option<IsolationLevel>,
     /// Whether [`Pool::query`](crate::Pool::query), `execute` and `simple_query` send statements
-    /// that are certainly read-only to a reader node, which may belong to a standby. A standby may
-    /// lack the latest commits, including those made through this pool. Default: false.
+    /// that are certainly read-only to a [reader](crate::Pool::reader). Default: false.
     pub split_reads: bool,
 }
 
@@ -75,6 +77,11 @@ impl Config {
         }
     }
 
+    /// Whether a login may send a token, which any server could use in the client's place.
+    pub(crate) fn has_token(&self) -> bool {
+        self.password_callback.is_some() || self.postgres.get_password().is_some_and(is_token)
+    }
+
     /// Checks the options, and returns the addresses of the configured hosts.
     pub(crate) fn validate(&self) -> Result<Vec<Address>, Error> {
         let invalid = |message: &str| Err(Error::Config(message.to_owned()));
@@ -93,6 +100,9 @@ impl Config {
         }
         if self.postgres.get_target_session_attrs() != TargetSessionAttrs::Any {
             return invalid("the pool chooses writers and readers; remove target_session_attrs");
+        }
+        if self.has_token() && self.postgres.get_ssl_mode() == SslMode::Disable {
+            return invalid("a token or password callback needs verified TLS, not sslmode=disable");
         }
         let seed = |(index, host): (usize, &Host)| {
             let port = ports.get(index).or(ports.first()).copied().unwrap_or(5432);
@@ -171,6 +181,7 @@ mod tests {
             ("postgresql://a?sslmode=verify-full&sslrootcert=/no%20file", "\"/no file\""),
             ("postgresql://a?sslmode=always", "invalid sslmode"),
             ("postgresql://a?sslcert=a.crt", "together"),
+            ("postgresql://u:eyJh.b.c@a?sslmode=disable", "needs verified TLS"),
             ("postgresql://a?colour=red", "colour"),
         ] {
             let message = seeds(url).unwrap_err();

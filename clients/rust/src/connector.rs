@@ -9,11 +9,13 @@ use deadpool_postgres::{Connect, Manager, ManagerConfig, PoolError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
+use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::config::Config;
 use crate::password::PasswordCallback;
 use crate::pool::Connection;
+use crate::tls::SENDS_TOKEN;
 
 /// TCP keepalive settings for pooled connections. Health probes use a separate connection, so only
 /// TCP can notice that the network has dropped one pooled connection.
@@ -54,14 +56,19 @@ pub(crate) struct Connector {
     postgres: tokio_postgres::Config,
     tls: MakeRustlsConnect,
     password_callback: Option<PasswordCallback>,
+    has_token: bool,
 }
 
 impl Connector {
     pub(crate) fn new(config: &Config, address: &Address) -> Connector {
         let mut postgres = without_hosts(&config.postgres);
         postgres.host(&address.host).port(address.port);
+        let has_token = config.has_token();
+        if has_token {
+            postgres.ssl_mode(SslMode::Require);
+        }
         let tls = MakeRustlsConnect::new(config.tls.clone());
-        Connector { postgres, tls, password_callback: config.password_callback.clone() }
+        Connector { postgres, tls, password_callback: config.password_callback.clone(), has_token }
     }
 
     /// The settings for one new connection: with the callback's password, if there is a callback.
@@ -84,7 +91,8 @@ impl Connector {
         &self,
         closed: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(Client, JoinHandle<()>), tokio_postgres::Error> {
-        let (client, connection) = self.postgres.connect(self.tls.clone()).await?;
+        let login = self.postgres.connect(self.tls.clone());
+        let (client, connection) = SENDS_TOKEN.scope(self.has_token, login).await?;
         let task = tokio::spawn(async move {
             tokio::select! {
                 // A connection error is ignored here, because calls on the `Client` report it.

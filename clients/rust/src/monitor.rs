@@ -243,7 +243,7 @@ mod tests {
     async fn node_stays_in_use_while_the_password_callback_hangs() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let seed = Address::parse(&listener.local_addr().unwrap().to_string()).unwrap();
-        let mut config: Config = format!("postgresql://u@{seed}?sslmode=disable").parse().unwrap();
+        let mut config: Config = format!("postgresql://u@{seed}").parse().unwrap();
         config.silence_timeout = Duration::from_millis(4);
         config.probe_interval = MINIMUM_PAUSE;
         config.postgres.connect_timeout(Duration::from_millis(100));

@@ -11,6 +11,16 @@ use tokio::time::timeout;
 
 type Call = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
+/// Whether a password has the form of a JSON Web Token. The prefixes are the base64 of `{` and then
+/// a quoted name, a space or a newline.
+pub(crate) fn is_token(password: &[u8]) -> bool {
+    let has_three_parts = password.split(|byte| *byte == b'.').count() == 3;
+    has_three_parts
+        && [b"eyJ", b"eyA", b"ewo"]
+            .iter()
+            .any(|start| password.trim_ascii_start().starts_with(*start))
+}
+
 /// Gives the password or token for each new connection; see
 /// [`Config::password_callback`](crate::Config::password_callback).
 ///

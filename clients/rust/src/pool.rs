@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::connector::{self, Address, GetError};
 use crate::error::{Error, describe};
 use crate::monitor::{Cluster, Node};
+use crate::probe;
 use crate::routing::{Access, Startup};
 use crate::transaction::{FIRST_OVERLOAD_BACKOFF, pause_for_overload};
 
@@ -77,8 +78,8 @@ impl Pool {
         Ok(self.borrowed.record(connection))
     }
 
-    /// Returns a connection for reading: to a nearby reader node or standby, or to a writer if none
-    /// is nearby. Statements on it are not retried.
+    /// Returns a connection for reading: to a nearby reader address, or else to a writer. A standby
+    /// counts as a reader only with [`Config::max_lag`]. Statements on it are not retried.
     pub async fn reader(&self) -> Result<Connection, Error> {
         let (_, connection) = self.acquire(Access::Read, self.config().timeout).await?;
         Ok(self.borrowed.record(connection))
@@ -131,8 +132,13 @@ impl Pool {
             };
             match pooled {
                 Ok(connection) => {
-                    if let Some(connection) = self.borrowed.reset(connection).await {
-                        return Ok((address, connection));
+                    let Some(connection) = self.borrowed.reset(connection).await else { continue };
+                    match self.check_current(access, &connection).await {
+                        Ok(()) => return Ok((address, connection)),
+                        Err(reason) => {
+                            drop(Connection::take(connection));
+                            self.cluster.suspect(&address, reason);
+                        }
                     }
                 }
                 // The node is not at fault. The callback may recover, or a connection become free.
@@ -152,6 +158,20 @@ impl Pool {
                 }
                 Err(GetError::Pool(error)) => self.cluster.suspect(&address, error.to_string()),
             }
+        }
+    }
+
+    /// A former primary refuses writes, but answers reads. So a read that must be current first
+    /// asks whether the primary has changed since the last probe.
+    async fn check_current(&self, access: Access, connection: &Connection) -> Result<(), String> {
+        if access == Access::Write || self.config().max_lag.is_some() {
+            return Ok(());
+        }
+        let answer = connection.simple_query(probe::ROLE_QUERY).await;
+        let messages = answer.map_err(|error| describe(&error))?;
+        match probe::rows(&messages).next().and_then(|row| row.get(0)) {
+            Some("primary") => Ok(()),
+            Some(_) | None => Err("it is no longer part of the primary".to_owned()),
         }
     }
 

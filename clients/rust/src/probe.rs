@@ -15,6 +15,9 @@ pub(crate) const QUERY: &str = "SELECT global_id, epoch, cluster_id, cluster_rol
     node_id, region, sql_addr, reader_addr, ready, is_self, pg_is_in_recovery() AS read_only \
     FROM sys.topology";
 
+/// An overloaded node answers this too, because it reads only a `sys` view.
+pub(crate) const ROLE_QUERY: &str = "SELECT cluster_role FROM sys.topology WHERE is_self";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Primary,

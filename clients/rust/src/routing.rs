@@ -3,8 +3,8 @@
 //!
 //! An address is usable if its last probe succeeded, its node is ready, and it reports the highest
 //! epoch that the pool has seen. (The epoch rises with every switchover or failover.) Writes go to
-//! the nearest usable addresses of the primary. Reads go to the nearest usable addresses,
-//! preferably read-only ones.
+//! the nearest usable addresses of the primary. So do reads, but they prefer read-only addresses.
+//! Only with `max_lag` do reads also go to other clusters.
 
 mod members;
 
@@ -169,12 +169,13 @@ impl Routing {
 
     pub(crate) fn choose(&self, access: Access) -> Vec<&Address> {
         let mut usable = self.usable();
-        if access == Access::Write {
+        if access == Access::Write || self.max_lag.is_none() {
             let is_switching = usable.iter().any(|one| one.report.role == Role::Switching);
-            usable.retain(|one| one.report.role == Role::Primary && !one.report.is_read_only);
-            // Choose no writer during a switchover, or if several clusters claim to be the primary.
-            // Two standbys that were promoted independently can have the same epoch, and writes to
-            // either may be lost.
+            usable.retain(|one| one.report.role == Role::Primary);
+            usable.retain(|one| access == Access::Read || !one.report.is_read_only);
+            // Choose no node during a switchover, since the next primary may already have commits.
+            // Nor if several clusters claim to be the primary: two standbys that were promoted
+            // independently can have the same epoch, and writes to either may be lost.
             let clusters: BTreeSet<_> = usable.iter().map(|one| &one.report.cluster_id).collect();
             if is_switching || clusters.len() > 1 {
                 return Vec::new();
@@ -219,7 +220,7 @@ impl Routing {
             // serves no reads.
             Role::Standby => report
                 .lag_seconds
-                .is_some_and(|lag| self.max_lag.is_none_or(|limit| lag <= limit.as_secs_f64())),
+                .is_some_and(|lag| self.max_lag.is_some_and(|limit| lag <= limit.as_secs_f64())),
             Role::Unusable => false,
         }
     }

@@ -15,7 +15,7 @@ impl Pool {
     /// The SQL must not begin or end a transaction.
     ///
     /// With [`Config::split_reads`](crate::Config::split_reads), a statement that is certainly
-    /// read-only runs on a [reader](Pool::read) instead, which may not have the latest commits.
+    /// read-only runs on a [reader](Pool::read) instead.
     pub async fn query(
         &self,
         sql: &str,

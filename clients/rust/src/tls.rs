@@ -1,7 +1,8 @@
 //! libpq's TLS parameters as a rustls configuration.
 //!
 //! With `sslrootcert`, the server's certificate and host name are verified in every mode. Without
-//! it, `prefer` and `require` encrypt but accept any certificate, as libpq does.
+//! it, `prefer` and `require` encrypt but accept any certificate, as libpq does. A login with a
+//! token never accepts that.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,6 +15,13 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use tokio_postgres::config::SslMode;
 
 use crate::error::Error;
+
+tokio::task_local! {
+    /// Whether the connection that this task opens will send a token. The application can replace
+    /// the rustls configuration, which does not tell whether it verifies. So [`AnyCertificate`]
+    /// itself refuses such a connection.
+    pub(crate) static SENDS_TOKEN: bool;
+}
 
 #[derive(Default)]
 pub(crate) struct TlsOptions {
@@ -91,6 +99,10 @@ impl ServerCertVerifier for AnyCertificate {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        if SENDS_TOKEN.try_get().unwrap_or(false) {
+            let message = "a token or password callback needs verified TLS; give sslrootcert";
+            return Err(rustls::Error::General(message.to_owned()));
+        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -177,8 +177,8 @@ impl Pool {
     }
 
     /// Runs `body` in a read-only transaction on a [reader](Pool::reader), and retries it as
-    /// `Pool::transaction` does. If the reader is a standby, it may not have the latest commits
-    /// yet.
+    /// `Pool::transaction` does. It sees every commit that was acknowledged before the call, unless
+    /// [`Config::max_lag`](crate::Config::max_lag) is set.
     pub async fn read<T, F>(&self, body: impl FnMut(Transaction) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

@@ -110,7 +110,31 @@ impl Target {
                 mode = TlsMode::Insecure;
             }
         }
-        Ok(Self { config, mode, ca_file, wanted, is_database_named })
+        let mut target = Self { config, mode, ca_file, wanted, is_database_named };
+        target.protect_token()?;
+        Ok(target)
+    }
+
+    /// Raises the mode to `verify-full` if the password is a token, because any server that gets a
+    /// token can log in with it.
+    pub(crate) fn protect_token(&mut self) -> Result<(), ConnectError> {
+        if !self.config.get_password().is_some_and(is_token) {
+            return Ok(());
+        }
+        let advice = match self.mode {
+            TlsMode::Insecure => "remove --insecure",
+            TlsMode::Disable => "remove sslmode=disable",
+            _ if self.ca_file.is_none() => "give --ca-file or sslrootcert",
+            TlsMode::Unstated
+            | TlsMode::Prefer
+            | TlsMode::Require
+            | TlsMode::VerifyAuthority
+            | TlsMode::VerifyFull => {
+                self.mode = TlsMode::VerifyFull;
+                return Ok(());
+            }
+        };
+        Err(ConnectError::Options(format!("a token needs verified TLS; {advice}")))
     }
 
     pub(crate) fn libpq_parameters(&self) -> Result<BTreeMap<&'static str, String>, ConnectError> {
@@ -185,6 +209,16 @@ impl Target {
             },
         }
     }
+}
+
+/// Whether a password has the form of a JSON Web Token. The prefixes are the base64 of `{` and then
+/// a quoted name, a space or a newline.
+fn is_token(password: &[u8]) -> bool {
+    let has_three_parts = password.split(|byte| *byte == b'.').count() == 3;
+    has_three_parts
+        && [b"eyJ", b"eyA", b"ewo"]
+            .iter()
+            .any(|start| password.trim_ascii_start().starts_with(*start))
 }
 
 fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>, Wanted), ConnectError> {
@@ -339,6 +373,25 @@ mod tests {
         assert_eq!(target.config.get_user(), Some("other"));
         let options = ConnectOptions { host: Some("x".to_owned()), ..options };
         assert!(matches!(Target::from_options(&options), Err(ConnectError::Options(_))));
+    }
+
+    #[test]
+    fn token_is_sent_only_over_verified_tls() {
+        let with_token =
+            |parameters: &str| of_url(&format!("postgresql://u:eyJh.b.c@h/d?{parameters}"));
+        for mode in ["", "sslmode=prefer", "sslmode=require", "sslmode=verify-ca"] {
+            assert!(with_token(mode).is_err(), "{mode}");
+            let target = with_token(&format!("{mode}&sslrootcert=ca.crt")).expect(mode);
+            assert_eq!(target.mode, TlsMode::VerifyFull);
+        }
+        assert!(with_token("sslmode=disable&sslrootcert=ca.crt").is_err());
+        let insecure = |password: &str| ConnectOptions {
+            password: Some(password.to_owned()),
+            insecure: true,
+            ..Default::default()
+        };
+        assert!(Target::from_options(&insecure("eyJh.b.c")).is_err());
+        assert!(Target::from_options(&insecure("eyes.only")).is_ok());
     }
 
     #[test]

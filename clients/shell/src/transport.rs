@@ -12,7 +12,8 @@
 //! | `verify-ca` | required | chain |
 //! | `verify-full` | required | chain and host name |
 //!
-//! `--insecure` uses TLS if offered and verifies nothing.
+//! `--insecure` uses TLS if offered and verifies nothing. A token is sent only as with
+//! `verify-full`.
 
 use std::io;
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub(crate) async fn connect_to_any<T, F: Future<Output = Result<T, ConnectError>
     let mut target = Target::from_options(options)?;
     if let Some(command) = &options.password_command {
         target.config.password(password_command::run(command, password_command::TIMEOUT).await?);
+        target.protect_token()?;
     }
     let target = Arc::new(target);
     let timeout = target.config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);

@@ -122,7 +122,7 @@ impl View {
 
     /// The rows of `sys.topology`.
     fn topology(&self) -> Vec<Vec<Datum>> {
-        let topology = self.replication.topology();
+        let topology = self.replication.topology_for_sql();
         let text = |text: &str| Datum::text(text);
         let row = |cluster: &topology::Cluster, node: &topology::Node| {
             vec![

@@ -196,6 +196,17 @@ def test_a_slow_statement_finishes_and_a_silent_node_is_left(node: Node) -> None
         assert pool.read(value("SELECT 1")) == 1
 
 
+def test_a_forked_process_cannot_use_or_close_the_pool(
+    pool: quorate.Pool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as child:
+        child.setattr("os.getpid", lambda: -1)
+        with pytest.raises(quorate.ConfigError, match="after the fork"):
+            count(pool)
+        pool.close()
+    assert count(pool) == 0
+
+
 def test_one_seed_leads_to_all_writers_and_the_standby(database: GlobalDatabase) -> None:
     def ports(pool: quorate.Pool, method: Callable[..., Any]) -> set[int]:
         return {method(pool, lambda connection: connection.info.port) for _ in range(6)}
@@ -203,11 +214,32 @@ def test_one_seed_leads_to_all_writers_and_the_standby(database: GlobalDatabase)
     primary, standby = (
         {node.port for node in nodes} for nodes in (database.primary, database.standby)
     )
-    with quorate.Pool(url(database.standby), region="west") as west:
+    with quorate.Pool(url(database.standby), region="west") as current:
+        wait_for(lambda: ports(current, quorate.Pool.read) == primary, "only the primary")
+    with quorate.Pool(url(database.standby), region="west", max_lag=60) as west:
         wait_for(lambda: ports(west, quorate.Pool.transaction) == primary, "all writers")
         wait_for(lambda: ports(west, quorate.Pool.read) == standby, "the standby")
-    with quorate.Pool(url(database.standby), region="east") as east:
+    with quorate.Pool(url(database.standby), region="east", max_lag=60) as east:
         wait_for(lambda: ports(east, quorate.Pool.read) == primary, "the local nodes")
+
+
+def test_reads_follow_a_switchover_before_the_next_probe(database: GlobalDatabase) -> None:
+    role = "SELECT cluster_role FROM sys.topology WHERE is_self"
+
+    def is_primary(node: Node) -> bool:
+        with psycopg.connect(url([node])) as connection:
+            return not value("SELECT pg_is_in_recovery()")(connection)
+
+    with quorate.Pool(url(database.nodes), probe_interval=3600, timeout=3) as pool:
+        assert pool.read(value(role)) == "primary"
+        database.switch_over()
+        try:
+            # The pool has not probed the new primary.
+            with pytest.raises(quorate.Unavailable):
+                pool.read(value(role))
+        finally:
+            database.switch_over()
+    wait_for(lambda: all(map(is_primary, database.primary)), "the first primary")
 
 
 def test_a_transaction_finishes_on_a_draining_node(database: GlobalDatabase) -> None:

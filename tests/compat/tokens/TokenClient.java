@@ -7,6 +7,7 @@ import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.List;
 
 /**
  * pgjdbc with the token in TOKEN_FILE: {@code java TokenClient JDBC_URL}. It answers each line of input: {@code login}
@@ -14,6 +15,7 @@ import java.time.Duration;
  */
 public final class TokenClient {
     public static void main(String[] arguments) throws Exception {
+        checkProtection();
         Path file = Path.of(System.getenv("TOKEN_FILE"));
         TokenDataSource source = new TokenDataSource(arguments[0], () -> Files.readString(file));
         try (HikariDataSource pool = new HikariDataSource()) {
@@ -30,6 +32,23 @@ public final class TokenClient {
                 transactions.run(connection -> connection.createStatement().executeUpdate(insert));
                 System.out.println(line);
             }
+        }
+    }
+
+    private static void checkProtection() {
+        String url = "jdbc:postgresql://127.0.0.1/postgres?";
+        for (String weak : List.of("", "sslmode=require", "sslmode=verify-ca")) {
+            if (!new TokenDataSource(url + weak, () -> "").getUrl().contains("sslmode=verify-full")) {
+                throw new AssertionError(weak);
+            }
+        }
+        for (String refused : List.of("sslmode=disable", "sslfactory=org.postgresql.ssl.NonValidatingFactory")) {
+            try {
+                new TokenDataSource(url + refused, () -> "");
+            } catch (IllegalArgumentException expected) {
+                continue;
+            }
+            throw new AssertionError(refused);
         }
     }
 

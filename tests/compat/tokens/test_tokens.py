@@ -139,6 +139,8 @@ def test_the_shell_runs_its_command_for_each_connection(system: System, tmp_path
     assert calls.read_text() == "\n\n"
     failure = output(shell, QUORATE_PASSWORD_COMMAND=f"echo {token}; exit 3")
     assert failure == "quorate sql: error: the password command failed: exit status: 3"
+    unverified = output([*shell, "--insecure"], QUORATE_PASSWORD_COMMAND=f"echo {token}")
+    assert unverified.endswith("a token needs verified TLS; remove --insecure")
 
 
 def test_the_python_pool_outlasts_a_failing_callback(system: System) -> None:

@@ -2,6 +2,7 @@
 // `login` with the result of a new connection, and a number with itself, once the recipe's pool has committed it.
 'use strict';
 
+const assert = require('node:assert');
 const fs = require('node:fs');
 const readline = require('node:readline');
 const pg = require('pg');
@@ -28,7 +29,20 @@ async function logIn() {
   }
 }
 
+function checkRefusals() {
+  const url = 'postgresql://app:eyJh.b.c@127.0.0.1/postgres';
+  for (const unverified of [
+    { ...host, ssl: false },
+    { ...host, ssl: { rejectUnauthorized: false } },
+    { connectionString: `${url}?sslmode=no-verify` },
+    { connectionString: `${url}?uselibpqcompat=true&sslmode=verify-ca&sslrootcert=${process.argv[3]}` },
+  ]) {
+    assert.throws(() => new Transactions([unverified]), /needs verified TLS/);
+  }
+}
+
 async function main() {
+  checkRefusals();
   const transactions = new Transactions([host]);
   for await (const line of readline.createInterface({ input: process.stdin })) {
     if (line !== 'login') await transactions.run((query) => query('INSERT INTO ledger VALUES ($1)', [line]));

@@ -1,6 +1,7 @@
 """Splits a connection string into seed addresses and the settings that all nodes share."""
 
 import os
+import re
 from typing import Any, NamedTuple
 
 import psycopg
@@ -9,6 +10,10 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from ._errors import ConfigError
 
 _CONNECT_TIMEOUT = 10
+# The form of a JSON Web Token. The prefixes are the base64 of "{" and then a quoted name, a space
+# or a newline.
+_TOKEN = re.compile(r"\s*(eyJ|eyA|ewo)[^.]*\.[^.]*\.[^.]*")
+_FIRST_LIBPQ_WITH_REQUIRE_AUTH = 160_000
 # Probes use their own connection, so only TCP notices when the network drops a single connection.
 _DEFAULTS = {
     "connect_timeout": _CONNECT_TIMEOUT,
@@ -40,7 +45,7 @@ class Address(NamedTuple):
 class Login:
     """A validated libpq connection string."""
 
-    def __init__(self, conninfo: str) -> None:
+    def __init__(self, conninfo: str, *, has_callback: bool = False) -> None:
         try:
             settings: dict[str, Any] = conninfo_to_dict(conninfo)
         except psycopg.ProgrammingError as error:
@@ -55,7 +60,8 @@ class Login:
             raise ConfigError("the pool chooses writers and readers; remove target_session_attrs")
         pairs = zip(hosts, ports * len(hosts), strict=False)
         self.seeds = [Address(host, int(port or 5432)) for host, port in pairs]
-        self._settings: dict[str, Any] = _DEFAULTS | settings
+        protection = _token_protection(settings, has_callback=has_callback)
+        self._settings: dict[str, Any] = _DEFAULTS | settings | protection
 
     @property
     def connect_timeout(self) -> float:
@@ -65,6 +71,26 @@ class Login:
 
     def conninfo(self, address: Address) -> str:
         return make_conninfo(host=address.host, port=address.port, **self._settings)
+
+
+def _token_protection(settings: dict[str, Any], *, has_callback: bool) -> dict[str, str]:
+    """Return the settings that keep a token from an unverified server, which could use it."""
+    environment = psycopg.pq.Conninfo.get_defaults()
+    effective = {one.keyword.decode(): os.fsdecode(one.val) for one in environment if one.val}
+    effective |= settings
+    if has_callback or _TOKEN.fullmatch(effective.get("password", "")):
+        if settings.get("sslmode") == "disable":
+            raise ConfigError(
+                "a token or password callback needs verified TLS, not sslmode=disable"
+            )
+        # libpq would prefer GSSAPI to TLS.
+        return {"sslmode": "verify-full", "gssencmode": "disable"}
+    # libpq may still find a token in the password file. A node asks for nothing else in cleartext.
+    is_verified = effective.get("sslmode") == "verify-full"
+    has_own_rule = "require_auth" in effective or "service" in settings
+    if is_verified or has_own_rule or psycopg.pq.version() < _FIRST_LIBPQ_WITH_REQUIRE_AUTH:
+        return {}
+    return {"require_auth": "!password"}
 
 
 def _is_port(text: str) -> bool:

@@ -44,6 +44,8 @@ _BEFORE_COMMIT = {
     "set_config('idle_in_transaction_session_timeout', '5s', true)",
     Access.READ: "SELECT NULL",
 }
+# An overloaded node answers this too, because it reads only a sys view.
+_ROLE = "SELECT cluster_role FROM sys.topology WHERE is_self"
 _FIRST_BACKOFF = 0.002
 _MAXIMUM_BACKOFF = 0.25
 # The pauses after refusals by an overloaded node are much longer, so that retries add little load.
@@ -102,7 +104,8 @@ class Pool:
     Args:
         conninfo: A libpq URL or key=value string. Its hosts are the seeds.
         region: The preferred region. By default, the nodes with the shortest round trip.
-        max_lag: Standbys that are further behind serve no reads.
+        max_lag: Lets standbys serve reads while they lag by no more than this. By default, only the
+            primary serves reads, so a read sees every commit that was acknowledged before it began.
         discovery: Whether nodes other than the seeds are used.
         max_size: The number of pooled connections per node.
         timeout: Applies separately to waiting for a connection, to retrying a transaction, and to
@@ -113,6 +116,7 @@ class Pool:
         password_callback: Returns the password or token for each new connection, including those
             for probes. It is called from other threads, also concurrently, and may take up to
             `connect_timeout`. While it fails, the pool goes on with the connections that it has.
+            A callback, or a password that is a token, implies `sslmode=verify-full`.
     """
 
     def __init__(
@@ -138,7 +142,7 @@ class Pool:
             )
         if max_lag is not None and not max_lag >= 0:
             raise ConfigError("max_lag must not be negative")
-        login = Login(conninfo)
+        login = Login(conninfo, has_callback=password_callback is not None)
         routing = Routing(login.seeds, region=region, max_lag=max_lag, discovery=discovery)
         self._passwords = (
             PasswordSource(password_callback, login.connect_timeout) if password_callback else None
@@ -146,6 +150,7 @@ class Pool:
         options = NodeOptions(max_size, silence_timeout, configure, self._passwords)
         self._timeout = timeout
         self._process_id = os.getpid()
+        self._allows_lag = max_lag is not None
         self._cluster = Cluster(login, routing, options, probe_interval)
         try:
             self._cluster.start(timeout)
@@ -176,7 +181,10 @@ class Pool:
 
     @contextmanager
     def reader(self) -> Iterator[Connection]:
-        """Lend an autocommit connection to a near reader or standby, or else to a writer."""
+        """Lend an autocommit connection to a near reader address, or else to a writer.
+
+        A standby counts as a reader only with `max_lag`.
+        """
         with self._borrow(Access.READ, self._deadline()) as (_, connection):
             yield connection
 
@@ -198,7 +206,7 @@ class Pool:
     ) -> T:
         """Run `body` in a read-only transaction on a reader, with the same retries.
 
-        A standby may not have the latest commits yet.
+        It sees every commit that was acknowledged before the call, unless `max_lag` is set.
         """
         return self._run(Access.READ, body, isolation)
 
@@ -242,13 +250,20 @@ class Pool:
                 wait = min(max(deadline - time.monotonic(), 0.001), _LONGEST_WAIT_ON_ONE_NODE)
                 try:
                     connection = stack.enter_context(node.connection(wait))
-                    break
                 except (PoolClosed, PoolTimeout):
-                    if time.monotonic() >= deadline:
-                        failure = self._passwords and self._passwords.failure
-                        hint = failure or "psycopg.pool logs failed logins"
-                        cause = f"no free connection ({hint})"
-                        raise Unavailable(f"{cause}: {self._cluster.describe()}") from None
+                    failure = self._passwords and self._passwords.failure
+                    cause = f"no free connection ({failure or 'psycopg.pool logs failed logins'})"
+                else:
+                    must_be_current = access is Access.READ and not self._allows_lag
+                    objection = _objection_to_reading(connection) if must_be_current else None
+                    if objection is None:
+                        break
+                    connection.close()
+                    stack.close()
+                    self._cluster.suspect(address, objection)
+                    cause = "no suitable node is available"
+                if time.monotonic() >= deadline:
+                    raise Unavailable(f"{cause}: {self._cluster.describe()}")
             try:
                 yield address, connection
             finally:
@@ -310,6 +325,21 @@ class Pool:
         if retry is None:
             raise error
         return _Failure(retry, address, error)
+
+
+def _objection_to_reading(connection: Connection) -> str | None:
+    """Ask whether the primary has changed since the last probe.
+
+    A former primary refuses writes, but answers reads.
+    """
+    try:
+        cursor = psycopg.Cursor(connection, row_factory=scalar_row)
+        role = cursor.execute(_ROLE).fetchone()
+        # This sends nothing, unless the application has turned autocommit off.
+        connection.commit()
+    except psycopg.Error as error:
+        return summary(error)
+    return None if role == "primary" else "it is no longer part of the primary"
 
 
 def _is_operational(error: psycopg.Error) -> bool:

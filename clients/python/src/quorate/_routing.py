@@ -1,8 +1,8 @@
 """Chooses addresses from the results of probes. A state machine without I/O.
 
 An address is usable if its last probe succeeded, and its node is ready and in the highest epoch
-ever seen. Writes go to the nearest usable addresses of the primary. Reads go to the nearest usable
-addresses, preferably read-only ones.
+ever seen. Writes go to the nearest usable addresses of the primary. So do reads, but they prefer
+read-only addresses. Only with `max_lag` do reads also go to other clusters.
 """
 
 from collections import deque
@@ -139,10 +139,13 @@ class Routing:
 
     def choose(self, access: Access) -> list[Address]:
         usable = self._usable()
-        if access is Access.WRITE:
+        if access is Access.WRITE or self._max_lag is None:
             is_switching = any(one.role == "switching" for one in usable.values())
-            usable = {a: r for a, r in usable.items() if r.role == "primary" and not r.is_read_only}
-            # Two standbys that were promoted independently can share an epoch.
+            usable = {a: r for a, r in usable.items() if r.role == "primary"}
+            if access is Access.WRITE:
+                usable = {a: r for a, r in usable.items() if not r.is_read_only}
+            # During a switchover, the next primary may already have commits. Two standbys that were
+            # promoted independently can share an epoch.
             if is_switching or len({one.cluster_id for one in usable.values()}) > 1:
                 return []
         near = [address for address, report in usable.items() if report.region == self._region]
@@ -173,7 +176,7 @@ class Routing:
         if report.role == "standby":
             # A standby reports no lag value if it has diverged from the primary's history.
             lag = report.lag_seconds
-            return lag is not None and (self._max_lag is None or lag <= self._max_lag)
+            return lag is not None and self._max_lag is not None and lag <= self._max_lag
         return report.role in ("primary", "switching")
 
     def describe(self) -> str:

@@ -32,8 +32,10 @@ fn chosen(routing: &Routing, access: Access) -> String {
     routing.choose(access).iter().map(|one| one.host.as_str()).collect::<Vec<_>>().join(" ")
 }
 
+/// Standbys serve reads, unless `configure` changes that.
 fn unprobed(configure: impl FnOnce(&mut Config)) -> Routing {
     let mut config: Config = "postgresql://a1,alias".parse().unwrap();
+    config.max_lag = Some(Duration::MAX);
     configure(&mut config);
     Routing::new(&config, config.validate().unwrap())
 }
@@ -44,6 +46,26 @@ fn primary_and_standby(configure: impl FnOnce(&mut Config)) -> Routing {
     record_probe(&mut routing, "a2", Role::Primary, 1);
     record_probe(&mut routing, "b1", Role::Standby, 1);
     routing
+}
+
+#[test]
+fn without_max_lag_only_an_undisputed_primary_serves_reads() {
+    let current = || primary_and_standby(|config| config.max_lag = None);
+    let mut routing = current();
+    assert_eq!(chosen(&routing, Access::Read), "a1 a2");
+    routing
+        .answered(&address("a2"), Report { is_read_only: true, ..report("a2", Role::Primary, 1) });
+    assert_eq!(chosen(&routing, Access::Read), "a2", "a reader address");
+    routing.fell_silent(&address("a1"));
+    routing.failed(&address("a2"), "refused".to_owned());
+    assert_eq!(chosen(&routing, Access::Read), "");
+    for (host, role, epoch) in
+        [("a1", Role::Switching, 1), ("b1", Role::Primary, 1), ("a1", Role::Unusable, 2)]
+    {
+        let mut routing = current();
+        record_probe(&mut routing, host, role, epoch);
+        assert_eq!(chosen(&routing, Access::Read), "", "{host} is {role:?}");
+    }
 }
 
 #[test]

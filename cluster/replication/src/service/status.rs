@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::stream::StreamPosition;
+use protocol::storage::ReadStorage;
 use protocol::{ClusterVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use topology::{ClusterRole, Topology};
@@ -114,9 +115,26 @@ impl Replication {
     }
 
     pub fn topology(&self) -> Topology {
-        let record = self.shown_record();
-        let own = self.summary(&record, record.state.timeline());
-        let (latest, clusters) = self.memory.lock().peers.clusters(&record, &own, self.uptime());
+        self.topology_of(&self.shown_record())
+    }
+
+    /// The topology for `sys.topology`. Drivers ask it before a read whether this cluster is still
+    /// the primary. The cached record can be a tick old, and by then the next primary can have
+    /// commits. So the end of that role is read from storage.
+    pub fn topology_for_sql(&self) -> Topology {
+        let storage = &*self.store.source.storage;
+        if !self.is_read_only()
+            && let Ok(Some(stored)) = crate::store::read(storage, storage.watermark())
+            && !stored.state.is_writable()
+        {
+            return self.topology_of(&self.own_view(stored));
+        }
+        self.topology()
+    }
+
+    fn topology_of(&self, record: &Record) -> Topology {
+        let own = self.summary(record, record.state.timeline());
+        let (latest, clusters) = self.memory.lock().peers.clusters(record, &own, self.uptime());
         Topology {
             global_id: record.directory.global_id.to_string(),
             epoch: latest.epoch,

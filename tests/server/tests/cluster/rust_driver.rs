@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use tests::connect::{connect, rows};
 use tests::server::free_address;
 use tests::wait::poll_async;
-use tests::{Options, Server};
+use tests::{Options, Server, global};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -201,13 +201,18 @@ async fn driver_commits_nothing_if_the_transaction_body_fails_or_is_dropped() {
 
 #[tokio::test]
 async fn pool_keeps_its_connections_while_the_password_callback_fails() {
-    let server = server_with_table().await;
+    let server = Server::start(Options::secure());
+    connect(&server).await.batch_execute("create table t (a int)").await.expect("created");
     let (is_down, provider) = watch::channel(true);
     let (calls, mut called) = watch::channel(0);
-    let mut config = config(server.sql_address());
+    let (address, password) = (server.sql_address(), server.password());
+    let roots = format!("sslrootcert={}", server.authority_file().display());
+    let mut config: Config =
+        format!("postgresql://admin@{address}/postgres?{roots}").parse().unwrap();
+    config.silence_timeout = config.timeout;
     config.password_callback = Some(PasswordCallback::new(move || {
         calls.send_modify(|calls| *calls += 1);
-        let token = if *provider.borrow() { Err("no provider") } else { Ok("eyJ.a.b".to_owned()) };
+        let token = if *provider.borrow() { Err("no provider") } else { Ok(password.clone()) };
         async move { token }
     }));
     let is_reported = |error: Error| matches!(error, Error::Unavailable(text) if text.contains("callback failed: no provider"));
@@ -217,7 +222,7 @@ async fn pool_keeps_its_connections_while_the_password_callback_fails() {
     let pool = Pool::connect(config.clone()).await.expect("a pool");
     let held = pool.writer().await.expect("a connection");
     assert_eq!(*called.borrow_and_update(), 3, "two probes and one pooled connection");
-    assert!(!format!("{config:?} {pool:?} {held:?}").contains("eyJ"));
+    assert!(!format!("{config:?} {pool:?} {held:?}").contains(&server.password()));
     is_down.send_replace(true);
     let release = async {
         called.changed().await.expect("the pool has the callback");
@@ -235,6 +240,42 @@ async fn pool_keeps_its_connections_while_the_password_callback_fails() {
     is_down.send_replace(false);
     let _held = pool.writer().await.expect("the old connection");
     assert_eq!(count(&pool).await, 1);
+}
+
+#[tokio::test]
+async fn pool_sends_a_token_only_over_verified_tls() {
+    let (plain, secure) = (Server::start(Options::default()), Server::start(Options::secure()));
+    for (server, parameters, expected) in [
+        (&plain, "", "does not support TLS"),
+        (&plain, "sslmode=disable", "needs verified TLS"),
+        (&secure, "", "give sslrootcert"),
+        (&secure, "sslmode=require", "give sslrootcert"),
+    ] {
+        let url =
+            |login| format!("postgresql://{login}@{}/postgres?{parameters}", server.sql_address());
+        let mut with_callback: Config = url("admin").parse().unwrap();
+        with_callback.password_callback =
+            Some(PasswordCallback::new(|| async { std::io::Result::Ok("opaque".to_owned()) }));
+        for config in [with_callback, url("admin:eyJh.b.c").parse().unwrap()] {
+            let error = Pool::connect(config).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{parameters}: {error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn pool_reads_only_from_the_primary_even_before_its_next_probe() {
+    let east = server_with_table().await;
+    let west = global::standby(&east, Options::default());
+    let mut config = config(east.sql_address());
+    config.probe_interval = Duration::from_hours(1);
+    let pool = Pool::connect(config).await.unwrap();
+    let role = "select cluster_role from sys.topology where is_self";
+    assert_eq!(rows(&pool.reader().await.unwrap(), role).await, ["primary"]);
+    global::switchover(&west);
+    // The pool has not probed the new primary, so it gives no connection at all.
+    let lent = tokio::time::timeout(Duration::from_secs(1), pool.reader()).await;
+    assert!(lent.is_err(), "{pool:?}");
 }
 
 #[tokio::test]
