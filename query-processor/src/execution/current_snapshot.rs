@@ -1,11 +1,10 @@
 //! `pg_current_snapshot`: a snapshot timestamp expressed in transaction ids.
 //!
 //! Ids follow the clock, so a time that has passed on every node gives an `xmax` below which no id
-//! is assigned any more. A smaller id is unfinished at the snapshot if a session still holds it, or
-//! if it committed after the snapshot. The sessions are listed first and the outcome records are
-//! read afterwards, so a transaction that commits in between is found at least once.
-
-use std::collections::BTreeSet;
+//! is assigned any more. A smaller id is unfinished at the snapshot if it is still
+//! [running](running_ids), or if it committed after the snapshot. The nodes are asked first and the
+//! outcome records are read afterwards, so a transaction that commits in between is found at least
+//! once.
 
 use commit::outcome::{Xid, records};
 use functions::EvalContext;
@@ -16,7 +15,8 @@ use types::{Datum, SqlError, SqlResult, sqlstate};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::ask_cluster;
 use crate::services::interruptible;
-use crate::services::peers::{Request, SessionFilter};
+use crate::services::peers::{Request, Response, SessionFilter};
+use crate::services::running_ids::{self, Unfinished, lease};
 
 /// A session's last result of `pg_current_snapshot()`.
 pub struct ReportedSnapshot {
@@ -53,17 +53,13 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
     }
     // Nodes of earlier releases publish no lower bound while they assign an id.
     services.require_version(Feature::CurrentSnapshot, "pg_current_snapshot()")?;
-    let mut xmax = Xid::first_at(tau.min(services.clock.now().earliest));
-    let mut running = BTreeSet::new();
-    for number in held_ids(environment)? {
-        if number > 0 {
-            running.insert(Xid(number));
-        } else {
-            xmax = xmax.min(Xid(-number));
-        }
-    }
+    let xmax = Xid::first_at(tau.min(services.clock.now().earliest));
+    let (Unfinished { xmax, mut running }, last_commit) = match services.has(running_ids::FEATURE) {
+        true => unfinished_ids(environment, tau, xmax)?,
+        false => (held_ids(environment, xmax)?, tau),
+    };
     let xmax = xmax.max(Xid(1));
-    let latest = interruptible::block_on(services, services.committer.fresh_snapshot(tau))?;
+    let latest = interruptible::block_on(services, services.committer.fresh_snapshot(last_commit))?;
     let ids = services.finished_ids.bound_at(tau)..xmax;
     let check = || environment.check_interrupts_now();
     running.extend(records::committed_between(&services.committer, ids, tau, latest, check)?);
@@ -75,13 +71,48 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
     Ok(Snapshot { xmin: number(xmin), xmax: number(xmax), running })
 }
 
-/// The `transaction_number` of every session of the cluster that has one.
-fn held_ids(environment: &StatementEnvironment) -> SqlResult<Vec<i64>> {
+/// The ids below `xmax` that may still commit, and a timestamp by which all others have finished.
+/// Aborts the ids of the nodes that do not answer.
+fn unfinished_ids(
+    environment: &StatementEnvironment,
+    tau: Timestamp,
+    xmax: Xid,
+) -> SqlResult<(Unfinished, Timestamp)> {
+    let services = &environment.services;
+    // A lease that was taken after `tau` has no id below `xmax`.
+    let leases = lease::all(services, tau)?;
+    let mut unreported = leases.clone();
+    let mut all = Unfinished::starting_at(xmax);
+    let mut last_commit = tau;
+    for response in ask_cluster(environment, Request::RunningIds(xmax))?.responses {
+        if let Response::RunningIds(mut report) = response {
+            if let Some(revoked) = report.lease.filter(|lease| !leases.contains(lease)) {
+                report.unfinished.running.retain(|xid| *xid < revoked.0);
+            }
+            unreported.retain(|lease| Some(*lease) != report.lease);
+            all.xmax = all.xmax.min(report.unfinished.xmax);
+            all.running.extend(report.unfinished.running);
+            last_commit = last_commit.max(report.last_commit);
+        }
+    }
+    if !unreported.is_empty() {
+        let revoked_at = interruptible::block_on(services, lease::revoke(services, &unreported))?;
+        last_commit = last_commit.max(revoked_at);
+    }
+    Ok((all, last_commit))
+}
+
+/// The ids that sessions hold. Nodes of earlier releases report nothing else, and take no lease.
+fn held_ids(environment: &StatementEnvironment, xmax: Xid) -> SqlResult<Unfinished> {
     let replies = ask_cluster(environment, Request::Sessions(SessionFilter::All))?;
     if let Some(node) = replies.unreachable.first() {
         let message = format!("could not list the running transactions of node {node}");
         return Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message)
             .hint("Try again when the node is reachable or has been removed from the cluster."));
     }
-    Ok(replies.into_sessions().iter().filter_map(|session| session.transaction_number).collect())
+    let mut held = Unfinished::starting_at(xmax);
+    for number in replies.into_sessions().iter().filter_map(|session| session.transaction_number) {
+        held.add_held(number);
+    }
+    Ok(held)
 }

@@ -26,6 +26,7 @@ use crate::services::notifications::{
     ListenAction, Listening, Mailbox, NotificationService, Notifications,
 };
 use crate::services::peers::{self, Broadcast, Replies};
+use crate::services::running_ids::RunningIds;
 use crate::services::temporary_rows::{TemporaryRowService, Update};
 use crate::services::{Services, SharedServices};
 use crate::statistics::changes::Follower;
@@ -56,7 +57,11 @@ struct RemoteNode {
 
 impl IdAllocator for RemoteNode {
     fn xid(&self, _: &Arc<Services>) -> SqlResult<Xid> {
-        Ok(self.rpc.call(&Request::NextXid)?)
+        self.requests.call(&self.rpc, &Request::NextXid)
+    }
+
+    fn running(&self) -> Option<&Arc<RunningIds>> {
+        None
     }
 
     fn number(&self, _: &Services, space: Space) -> SqlResult<u32> {

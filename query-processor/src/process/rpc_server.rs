@@ -211,9 +211,7 @@ fn answer_shared(
             let rows: Vec<WireLockRow> = locks.shown().into_iter().map(WireLockRow::from).collect();
             respond(services, &rows)
         }
-        Request::NextXid => {
-            respond(services, &services.shared.ids.xid(services).map_err(io::Error::other)?)
-        }
+        Request::NextXid => respond(services, &sql_to_wire(services.shared.ids.xid(services))),
         Request::Blockers { process_id, wanted } => {
             respond(services, &locks.blockers(process_id, wanted))
         }

@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use commit::outcome::{self, Xid, XidAllocator};
+use commit::outcome::{self, Xid};
 use protocol::key::{FIRST_SPREAD_TABLE, FIRST_TEMPORARY_TABLE, renumbered};
 use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult, sqlstate};
@@ -26,6 +26,7 @@ use uuid::Uuid;
 pub use self::blocks::{Blocks as IdBlocks, reached_oids, skip_oids};
 pub(super) use self::spaces::first_table_with_rows;
 pub use self::spaces::{Space, first_reused_id};
+use crate::services::running_ids::RunningIds;
 use crate::services::temporary_tables::FIRST_LOCAL_TABLE;
 use crate::services::{Services, interruptible, sequences};
 
@@ -120,6 +121,9 @@ pub struct TemporaryTableOwner {
 pub trait IdAllocator: Send + Sync {
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid>;
 
+    /// `None` in a child process, whose commits pass through the node's.
+    fn running(&self) -> Option<&Arc<RunningIds>>;
+
     /// The next number from a stored counter.
     fn number(&self, services: &Services, space: Space) -> SqlResult<u32>;
 
@@ -133,7 +137,7 @@ pub trait IdAllocator: Send + Sync {
 
 #[derive(Default)]
 pub struct LocalIds {
-    xids: XidAllocator,
+    xids: Arc<RunningIds>,
 }
 
 impl IdAllocator for LocalIds {
@@ -143,11 +147,11 @@ impl IdAllocator for LocalIds {
 
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {
         outcome::expire_periodically(&services.committer);
-        Ok(self.xids.next(
-            outcome::now(&services.committer),
-            services.node.number(),
-            services.node.epoch(),
-        ))
+        self.xids.assign(services)
+    }
+
+    fn running(&self) -> Option<&Arc<RunningIds>> {
+        Some(&self.xids)
     }
 
     fn temporary_table(

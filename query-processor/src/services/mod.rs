@@ -26,6 +26,7 @@ pub mod peers;
 pub(crate) mod plan_store;
 pub mod pressure;
 pub mod pushdown;
+pub mod running_ids;
 pub mod scram;
 pub(crate) mod sequences;
 pub(crate) mod statistics_cache;

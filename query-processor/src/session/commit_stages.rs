@@ -29,6 +29,7 @@ use crate::logical::replay::deletions;
 use crate::services::commit::check_size;
 use crate::services::commit::reservations::Admitted;
 use crate::services::node::PACED_BYTES_MIN;
+use crate::services::running_ids::lease;
 use crate::services::{Services, advisory, interruptible};
 use crate::session::Session;
 use crate::session::admission::count_temporary_objects;
@@ -390,6 +391,9 @@ fn refusal_error(
             _ if key.starts_with(&reclaim_key(&[])) => return Ok(errors::rows_reclaimed()),
             _ => {}
         }
+    }
+    if matches!(refusal, Refusal::Schema { table } if lease::is_fence(table)) {
+        return Ok(outcome::declared_aborted());
     }
     let kind = match refusal {
         Refusal::Schema { .. } => "schema",

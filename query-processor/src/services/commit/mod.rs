@@ -81,7 +81,8 @@ impl Services {
     }
 
     /// Submits a commit that releases the transaction's advisory locks, and fails if its session has
-    /// lost any. Records the outcome for `sys.transactions`.
+    /// lost any. Its id counts as [running](super::running_ids) until the outcome is final. Records
+    /// the outcome for `sys.transactions`.
     pub(crate) fn commit_for(
         &self,
         mut commit: SessionCommit,
@@ -99,6 +100,14 @@ impl Services {
         releases.iter().for_each(|release| commit.request.writes.insert(release));
         amend::for_transaction(&mut commit.request, Additions { lock_checks, ..additions });
         let Some(session) = commit.session else { return self.committer.submit(commit, |_| {}) };
+        let admitted = self.shared.ids.running().map(|ids| ids.admit(self, &mut commit.request));
+        let running = match admitted.transpose() {
+            Ok(running) => running.flatten(),
+            Err(refusal) => {
+                self.shared.locks.commit_decided(session, id);
+                return Acknowledgement::failed(CommitFailure::Refused(refusal));
+            }
+        };
         let (locks, monitor) = (Arc::clone(&self.shared.locks), Arc::clone(&self.shared.monitor));
         let tracked =
             monitor.commit_submitted(self, session, &commit.request, origin).map(|submitted| {
@@ -107,6 +116,9 @@ impl Services {
         self.committer.submit(commit, move |result| {
             if !matches!(result, Err(CommitFailure::Unknown { .. })) {
                 locks.commit_decided(session, id);
+            }
+            if let Some(running) = running {
+                running.decided(result);
             }
             monitor.commit_decided(id);
             if let Some((submitted, history, clock)) = tracked {

@@ -6,7 +6,7 @@
 //! safely. The types here are sent between nodes, so the only compatible change is to append a
 //! variant.
 
-mod sessions;
+pub(super) mod sessions;
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,6 +24,7 @@ use crate::services::Services;
 use crate::services::commit::reservations::Reservation;
 use crate::services::diagnosis::{self, Question, Report};
 use crate::services::pressure::Pressure;
+use crate::services::running_ids;
 use crate::services::sequences::{self, BlockPosition, ValueRange, ValuesRequest};
 
 pub use sessions::{SessionFilter, Signal};
@@ -50,6 +51,8 @@ pub enum Request {
     Reserve(Reservation),
     /// Ends the reservation with this id.
     Release(u64),
+    /// Asks for the transaction ids below this one that may still commit.
+    RunningIds(Xid),
 }
 
 impl Request {
@@ -59,7 +62,7 @@ impl Request {
             | Request::Signal { process_id, .. } => session::process_ids(node).contains(process_id),
             Request::Sessions(SessionFilter::Transaction(xid)) => Xid(*xid).is_from(node),
             Request::Sessions(_) | Request::CatchUp(_) | Request::SequenceBlocks(_) => true,
-            Request::Reserve(_) | Request::Release(_) => true,
+            Request::Reserve(_) | Request::Release(_) | Request::RunningIds(_) => true,
             Request::OrderedValues(_) => false,
             Request::Diagnosis { skipped, .. } => !skipped.contains(&node),
         }
@@ -76,6 +79,7 @@ pub enum Response {
     OrderedValues(ValueRange),
     Diagnosis(Box<Report>),
     Done,
+    RunningIds(running_ids::Report),
 }
 
 /// The outcome of one request on all nodes.
@@ -177,6 +181,9 @@ pub async fn answer(services: Arc<Services>, request: Request) -> Option<Respons
         Request::Release(id) => {
             services.reservations.release(id);
             Response::Done
+        }
+        Request::RunningIds(xmax) => {
+            Response::RunningIds(services.shared.ids.running()?.report(&services, xmax).await?)
         }
         Request::Diagnosis { question, .. } => {
             let report = move || Box::new(diagnosis::answer(&services, &question));

@@ -59,7 +59,7 @@ impl Signal {
 }
 
 /// Lists the sessions of this node that match `filter`.
-pub(super) async fn list(
+pub(crate) async fn list(
     services: &Services,
     filter: &SessionFilter,
 ) -> Option<Vec<SessionActivity>> {

@@ -7,6 +7,7 @@ mod host_names;
 mod idle;
 mod lagging;
 mod long_pauses;
+mod outbox;
 mod preload;
 mod proxy;
 mod quorum;

@@ -1,0 +1,180 @@
+//! The reader of an outbox misses no row of a commit in doubt, and goes on after a node is lost.
+
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tests::connect::connect;
+use tests::server::processors;
+use tests::wire::{Wire, errors, frontend, values};
+use tests::{Options, Server, command, forming};
+use tokio::sync::watch;
+
+use super::proxy::{self, Fault};
+use super::{retry, until};
+
+/// Three nodes. The first leads and has the reader, and the third has the writers.
+struct Outbox {
+    servers: Vec<Server>,
+    /// The links of the third node.
+    links: [watch::Sender<Fault>; 2],
+    reader: Wire,
+    /// The reader has handled all rows with smaller ids.
+    bound: i64,
+    handled: Vec<String>,
+}
+
+impl Outbox {
+    async fn start(isolation: &str) -> Outbox {
+        let [mut east, mut west, mut north] = ["east", "west", "north"].map(|region| {
+            let locality = format!("region={region},zone=a");
+            Options::adjudicators(2).with(&["--locality", &locality])
+        });
+        north = north.with(&["--qp-isolation", isolation, "--transaction-memory", "256KiB"]);
+        let links = [
+            proxy::link([&mut east, &mut north]).await,
+            proxy::link([&mut west, &mut north]).await,
+        ];
+        let servers = forming::nodes_of(vec![east, west, north], None);
+        let arguments = ["cluster", "set", "--leader-region", "east"];
+        assert_eq!(command::run(&servers[0].data_directory(), &arguments).code, Some(0));
+        until("the east leads", || forming::leaders(&servers[0]) == [1, 1]);
+        let table = "create table if not exists outbox (txid int8 default txid_current(), body text); \
+            create table if not exists probe ()";
+        retry(&connect(&servers[0]).await, table).await;
+        let reader = Wire::start(&servers[0]);
+        Outbox { servers, links, reader, bound: 0, handled: Vec::new() }
+    }
+
+    fn set_links(&self, fault: Fault) {
+        for link in &self.links {
+            link.send_replace(fault);
+        }
+    }
+
+    /// Opens a transaction on the third node that has inserted `count` rows of 64 characters.
+    fn writer(&self, count: usize) -> (Wire, i64) {
+        let mut writer = Wire::start(&self.servers[2]);
+        until("the third node serves", || errors(&writer.query("select from outbox")).is_empty());
+        writer.run("begin");
+        writer.run(&format!(
+            "insert into outbox (body) \
+             select md5(random()::text) || md5(random()::text) from generate_series(1, {count})"
+        ));
+        let id = values(&writer.run("select txid_current()"))[0].parse().expect("a number");
+        (writer, id)
+    }
+
+    fn read(&mut self) {
+        let batch = format!(
+            "select bound || '|' || array(select distinct txid from outbox \
+               where txid >= {} and txid < bound)::text \
+             from txid_snapshot_xmin(txid_current_snapshot()) bound",
+            self.bound
+        );
+        let answer = self.reader.query(&batch);
+        if let Some(row) = values(&answer).first() {
+            let (bound, ids) = row.split_once('|').expect("two parts");
+            self.bound = self.bound.max(bound.parse().expect("a number"));
+            let ids = ids.trim_matches(['{', '}']).split_terminator(',');
+            self.handled.extend(ids.map(str::to_owned));
+        } else {
+            assert_eq!(errors(&answer), "57P03");
+        }
+    }
+
+    fn read_past(&mut self, id: i64) {
+        until("the reader's bound advances", || {
+            self.read();
+            self.bound > id
+        });
+    }
+
+    /// Heals the links, and compares what the reader has handled with the table.
+    fn assert_nothing_missed(&mut self, case: &str) {
+        self.set_links(Fault::None);
+        let mut id = 0;
+        // This commit follows the delayed ones on their connection.
+        until("the third node commits", || {
+            let mut writer;
+            (writer, id) = self.writer(1);
+            errors(&writer.query("commit")).is_empty()
+        });
+        self.read_past(id);
+        self.handled.sort();
+        let all = values(&self.reader.run("select distinct txid from outbox order by 1"));
+        assert_eq!(self.handled, all, "{case}");
+    }
+
+    /// Sends a COMMIT that the links hold back, ends its session with `interrupt`, and reads.
+    fn delay_commit(&mut self, case: &str, interrupt: impl FnOnce(&Server, Wire)) {
+        let (mut writer, _) = self.writer(500);
+        let mut observer = Wire::start(&self.servers[2]);
+        self.set_links(Fault::OnlySmall);
+        writer.send(&frontend::query("commit"));
+        // Later commits of the node wait behind it.
+        observer.run("set statement_timeout = '300ms'");
+        until("the commit is on its way", || {
+            errors(&observer.query("insert into probe default values")) == "08007"
+                || writer.has_answer(Duration::from_millis(1))
+        });
+        interrupt(&self.servers[2], writer);
+        self.read();
+        self.read();
+        self.assert_nothing_missed(case);
+    }
+
+    /// Cuts off a small and a large transaction, which the reader must then abort.
+    fn cut_off(&mut self) {
+        let writers = [self.writer(1), self.writer(4_000)];
+        self.set_links(Fault::Reset);
+        self.read_past(writers[1].1);
+        self.assert_nothing_missed("cut off");
+        for (mut writer, _) in writers {
+            assert_eq!(errors(&writer.query("commit")), "40001");
+        }
+        self.assert_nothing_missed("after the refused commits");
+    }
+
+    fn kill_during_commit(&mut self) {
+        let (mut writer, id) = self.writer(500);
+        self.set_links(Fault::OnlySmall);
+        writer.send(&frontend::query("commit"));
+        self.servers[2].kill();
+        self.read_past(id);
+        self.set_links(Fault::None);
+        self.servers[2].restart();
+        self.assert_nothing_missed("killed node");
+    }
+}
+
+fn cancel(server: &Server, mut writer: Wire) {
+    writer.cancel(server);
+    let error = errors(&writer.until_ready());
+    assert!(["08007", "57014", ""].contains(&&*error), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outbox_reader_misses_no_commit_of_a_cancelled_session_or_a_lost_node() {
+    let mut outbox = Outbox::start("thread").await;
+    tokio::task::block_in_place(|| {
+        outbox.delay_commit("cancelled", cancel);
+        outbox.delay_commit("disconnected", |_, writer| drop(writer));
+        outbox.cut_off();
+        outbox.kill_during_commit();
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outbox_reader_misses_no_commit_of_a_killed_query_processor() {
+    let mut outbox = Outbox::start("process").await;
+    tokio::task::block_in_place(|| {
+        outbox.delay_commit("killed query processor", |server, mut writer| {
+            for processor in processors(server) {
+                let process = Pid::from_raw(processor.cast_signed()).expect("a process id");
+                kill_process(process, Signal::KILL).expect("killed");
+            }
+            while writer.receive().is_some_and(|message| message.kind != 'Z') {}
+        });
+        outbox.cut_off();
+    });
+}
