@@ -210,6 +210,7 @@ impl ScanCursor for Cursor {
             self.pin = None;
             return Ok(Visited { more: false, looked_at: 0 });
         }
+        self.storage.check_trusted(&self.rest.end)?;
         let opened = self.take_view().map_or_else(|| self.open_view(), Ok);
         let mut open = match (opened, &self.replicas) {
             (Err(ReadError::NotHeld), Some(replicas)) => {

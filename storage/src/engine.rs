@@ -543,6 +543,11 @@ pub trait KvEngine: Send + Sync + 'static {
         None
     }
 
+    /// Fails once a misplaced block has been found, because any pair may then be wrong.
+    fn check_trusted(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// The first damage that cannot be repaired from other nodes. Intact blocks can still be read.
     fn corruption(&self) -> Option<String>;
 

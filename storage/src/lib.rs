@@ -92,7 +92,9 @@ mod watches;
 
 pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
-pub use crate::engine::disk::{DiskEngine, DiskOptions, is_damage, rebuild_table_files};
+pub use crate::engine::disk::{
+    DiskEngine, DiskOptions, MisplacedBlocks, is_damage, rebuild_table_files,
+};
 pub use crate::engine::memory::MemoryEngine;
 pub use crate::engine::paged::read_counts::take_page_reads;
 pub use crate::engine::paged::{PageOptions, PageSample, PagedEngine};

@@ -17,6 +17,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::{Mutex, RwLock};
 use protocol::delivery::{ApplyError, Delivery, DeliverySink, WatermarkWait};
 use protocol::journal::BoxFuture;
+use protocol::key::FIRST_USER_TABLE;
 use protocol::recent_writes::RecentWrites;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
@@ -426,6 +427,22 @@ impl Storage {
         self.horizon.check(tau, of_keys).map_err(|oldest| ReadError::TooOld { oldest })
     }
 
+    /// Fails if `last_key`, the highest key of a read, is a user's and storage has a misplaced block.
+    /// The system tables stay readable, so that the node can report the damage and copy its rows.
+    pub(crate) fn check_trusted(&self, last_key: &[u8]) -> Result<(), ReadError> {
+        match self.engine.check_trusted() {
+            Err(error) if *last_key > FIRST_USER_TABLE.to_be_bytes()[..] => Err(error.into()),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    fn check_keys_trusted(&self, keys: &[Bytes]) -> Result<(), ReadError> {
+        match self.engine.check_trusted() {
+            Ok(()) => Ok(()),
+            Err(_) => keys.iter().try_for_each(|key| self.check_trusted(key)),
+        }
+    }
+
     fn check_watermark(&self, tau: Timestamp) -> Result<(), ReadError> {
         let watermark = ReadStorage::watermark(self);
         if tau > watermark { Err(ReadError::NotYet { watermark }) } else { Ok(()) }
@@ -637,11 +654,13 @@ impl ReadStorage for Storage {
 
     fn get(&self, key: &[u8], tau: Timestamp) -> Result<Option<Bytes>, ReadError> {
         self.check_watermark(tau)?;
+        self.check_trusted(key)?;
         self.slots.read(tau, |held| held.has(key), || self.read_key(key, tau))
     }
 
     fn multi_get(&self, keys: &[Bytes], tau: Timestamp) -> Result<Vec<Option<Bytes>>, ReadError> {
         self.check_watermark(tau)?;
+        self.check_keys_trusted(keys)?;
         self.slots.read(tau, |held| has_all(held, keys), || self.read_keys(keys, tau))
     }
 
@@ -687,6 +706,7 @@ impl ReadStorage for Storage {
         after: Timestamp,
     ) -> Result<Vec<Changed>, ReadError> {
         self.check_watermark(after)?;
+        self.check_keys_trusted(keys)?;
         let changes = || changes::changes(self, keys, before, after);
         self.slots.read(before, |held| has_all(held, keys), changes)
     }

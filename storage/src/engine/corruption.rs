@@ -5,10 +5,12 @@
 //! recorded in a marker file, so that a restart does not make the node look healthy. An engine that
 //! opens with the marker verifies its files, and removes the marker if they are intact. The marker
 //! does not change before the engine is activated.
+//!
+//! A [`misplaced`] block also ends the *trust* in all rows, until the process ends.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -18,7 +20,7 @@ use rustix::fs::{Mode, OFlags};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::EngineError;
-use super::disk::is_damage;
+use super::disk::{is_damage, misplaced};
 
 const MARKER: &str = "corrupt";
 const READ_BYTES: usize = 1 << 20;
@@ -55,12 +57,14 @@ pub(crate) struct CorruptionLatch {
     marker: PathBuf,
     state: Mutex<State>,
     listener: OnceLock<DamageListener>,
+    /// Describes the first misplaced block.
+    distrust: OnceLock<String>,
 }
 
 impl CorruptionLatch {
     pub fn open(folder: &Path, tables: Vec<Table>) -> Result<CorruptionLatch, EngineError> {
-        let (state, listener) = Default::default();
-        let latch = CorruptionLatch { marker: folder.join(MARKER), state, listener };
+        let (state, listener, distrust) = Default::default();
+        let latch = CorruptionLatch { marker: folder.join(MARKER), state, listener, distrust };
         if latch.marker.exists() {
             tracing::warn!("storage was corrupt before this start: verifying its files");
             match latch.verify(tables.into_iter(), &mut |_| true) {
@@ -80,6 +84,17 @@ impl CorruptionLatch {
 
     pub fn reason(&self) -> Option<String> {
         self.state.lock().reason().cloned()
+    }
+
+    /// Records a misplaced block.
+    pub fn distrust(&self, reason: String) {
+        let reason = self.distrust.get_or_init(|| reason);
+        self.record(&mut self.state.lock(), |state| &mut state.permanent, reason);
+    }
+
+    /// See [`super::KvEngine::check_trusted`].
+    pub fn check_trusted(&self) -> Result<(), EngineError> {
+        self.distrust.get().map_or(Ok(()), |reason| Err(EngineError::Corrupt(reason.clone())))
     }
 
     pub fn suspects(&self) -> BTreeMap<TableId, String> {
@@ -153,13 +168,20 @@ impl CorruptionLatch {
             return;
         }
         let updated = match state.reason() {
-            Some(reason) => std::fs::write(&self.marker, reason),
+            Some(reason) => self.write_marker(reason),
             None if self.marker.exists() => std::fs::remove_file(&self.marker),
             None => Ok(()),
         };
         if let Err(error) = updated {
             tracing::error!(%error, "could not update {}", self.marker.display());
         }
+    }
+
+    fn write_marker(&self, reason: &str) -> io::Result<()> {
+        let mut file = File::create(&self.marker)?;
+        file.write_all(reason.as_bytes())?;
+        file.sync_all()?;
+        self.marker.parent().map_or(Ok(()), lsm_tree::file::fsync_directory)
     }
 
     /// Compares each file with its checksum in the manifest. Those that differ become suspect, and
@@ -182,7 +204,13 @@ impl CorruptionLatch {
             let reason = match checksum {
                 Ok(None) => break,
                 Ok(Some(checksum)) if checksum == table.checksum().into_u128() => continue,
-                Ok(Some(_)) => format!("{path} does not match its checksum"),
+                Ok(Some(_)) => match misplaced::find(&table) {
+                    Some(reason) => {
+                        self.distrust(reason.clone());
+                        reason
+                    }
+                    None => format!("{path} does not match its checksum"),
+                },
                 Err(error) if error.kind() == ErrorKind::NotFound => format!("{path} is missing"),
                 Err(error) if is_damage(&error) => format!("{path} cannot be read: {error}"),
                 Err(error) => return Err(EngineError::Fatal(format!("{path}: {error}"))),

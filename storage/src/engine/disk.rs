@@ -20,6 +20,7 @@
 //!    failed write is permanent, because the state of the disk is then unknown.
 //! 5. A run with a bad block joins no merge until its [`damage`] is repaired.
 //! 6. A file is compared with its checksum before its entries are copied; see [`identity`].
+//! 7. Once a [`misplaced`] block is found, no rows are returned or sent.
 //!
 //! Example: the power fails after a merge has written a file, and before its manifest is in effect.
 //! The previous manifest lists the merge's inputs, which are still there. The next start deletes the
@@ -36,6 +37,7 @@ mod identity;
 mod library;
 mod manifest;
 mod merge;
+pub(super) mod misplaced;
 mod output;
 mod rebuild;
 mod salvage;
@@ -60,6 +62,7 @@ use rustix::io::Errno;
 
 use self::compaction::{CONGESTED_RUNS, Compactor};
 pub(crate) use self::damage::Damage;
+pub use self::misplaced::MisplacedBlocks;
 pub use self::rebuild::rebuild_table_files;
 use self::store::Store;
 use self::view::DiskView;
@@ -140,20 +143,28 @@ impl DiskEngine {
 
     /// Like [`DiskEngine::open`], but changes no file until [`DiskEngine::activate`] or the first flush.
     pub fn open_unchanged(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
-        guarded(|| {
-            let store = Arc::new(Store::new(folder, options, folder::open(folder, options)?)?);
-            let (tree, next) = store.snapshot();
-            Ok(DiskEngine {
-                has_long_keys: AtomicBool::new(tree.may_have_keys_from(long_keys::OVERFLOW_FLAG)),
-                compactor: Compactor::start(Arc::clone(&store))?,
-                store,
-                flushing: Mutex::default(),
-                writing: Mutex::new(next),
-                written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
-                full: AtomicBool::new(false),
-                written_keys: metrics::counter!("quorate_storage_written_keys_total"),
-                verified: Mutex::default(),
-            })
+        let engine =
+            guarded(|| DiskEngine::with_files(folder, options, folder::open(folder, options)?))?;
+        engine.latch().check_trusted().map(|()| engine)
+    }
+
+    fn with_files(
+        folder: &Path,
+        options: &DiskOptions,
+        opened: folder::Opened,
+    ) -> Result<DiskEngine, EngineError> {
+        let store = Arc::new(Store::new(folder, options, opened)?);
+        let (tree, next) = store.snapshot();
+        Ok(DiskEngine {
+            has_long_keys: AtomicBool::new(tree.may_have_keys_from(long_keys::OVERFLOW_FLAG)),
+            compactor: Compactor::start(Arc::clone(&store))?,
+            store,
+            flushing: Mutex::default(),
+            writing: Mutex::new(next),
+            written_since_check: AtomicU64::new(CHECK_SPACE_EVERY_BYTES),
+            full: AtomicBool::new(false),
+            written_keys: metrics::counter!("quorate_storage_written_keys_total"),
+            verified: Mutex::default(),
         })
     }
 
@@ -305,6 +316,10 @@ impl KvEngine for DiskEngine {
 
     fn as_disk(&self) -> Option<&DiskEngine> {
         Some(self)
+    }
+
+    fn check_trusted(&self) -> Result<(), EngineError> {
+        self.store.corruption.check_trusted()
     }
 
     fn corruption(&self) -> Option<String> {

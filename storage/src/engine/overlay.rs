@@ -177,6 +177,10 @@ impl KvEngine for OverlayEngine {
         self.local.verify_range(range)
     }
 
+    fn check_trusted(&self) -> Result<(), EngineError> {
+        self.local.check_trusted()
+    }
+
     fn corruption(&self) -> Option<String> {
         self.local.corruption()
     }

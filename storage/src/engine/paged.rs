@@ -593,6 +593,10 @@ impl KvEngine for PagedEngine {
         Some(self)
     }
 
+    fn check_trusted(&self) -> Result<(), EngineError> {
+        self.shared.base.check_trusted()
+    }
+
     fn corruption(&self) -> Option<String> {
         self.shared.base.corruption()
     }

@@ -1,4 +1,5 @@
-//! `quorate node salvage` makes a copy of a single node readable, although a bad block holds system records.
+//! `quorate node salvage` makes a copy of a single node readable, although a bad block holds
+//! system records, or a block is misplaced.
 //!
 //! It gives up the lost rows of the system tables, so that they read as absent. The lost rows of other tables
 //! go on failing, unless the page that lists their page is lost too. The original directory is never changed,
@@ -6,7 +7,7 @@
 //!
 //! Upholds: R1
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use check::lost_catalog::{allows_login, substitutes};
 use clap::Args;
@@ -16,7 +17,7 @@ use protocol::TableId;
 use protocol::key::{DESCRIPTOR_TABLE, FIRST_USER_TABLE, SEQUENCE_TABLE, STAGED_TABLE};
 use storage::engine::{KeyRange, Space};
 use storage::repair::Repair;
-use storage::{EngineError, Storage};
+use storage::{EngineError, MisplacedBlocks, Storage};
 
 use crate::backup::print_line;
 use crate::copies::{lock_any, open_all_rows, peers};
@@ -71,6 +72,21 @@ fn survey(storage: &Storage, repair: &Repair<'_>) -> Result<(), EngineError> {
     }
 }
 
+/// Returns whether there were any. Storage does not open with them.
+fn give_up_misplaced_blocks(path: &Path) -> Result<bool, Exit> {
+    let Some(blocks) = MisplacedBlocks::find(&path.join("storage")).map_err(refused)? else {
+        return Ok(false);
+    };
+    let warning = match blocks.are_located() {
+        true => "a misplaced block is now a bad block; rows written since the damage may be wrong",
+        false => "an outdated block cannot be located; some rows may be outdated without an error",
+    };
+    salvaged::mark(path)?;
+    blocks.give_up().map_err(refused)?;
+    print_line(&format!("warning   {warning}"));
+    Ok(true)
+}
+
 impl Losses {
     /// Call this after [`survey`]. It gives up rows if an inner node is lost.
     fn find(repair: &Repair<'_>) -> Result<Losses, EngineError> {
@@ -116,6 +132,7 @@ impl SalvageOptions {
             let message = format!("{shown} was salvaged before; to repeat that, make a new copy");
             return Err(Exit::failure(message));
         }
+        let has_misplaced = give_up_misplaced_blocks(path)?;
         let storage = open_all_rows(path).map_err(refused)?;
         let repair = Repair::of(&storage).expect("it was opened from files");
         survey(&storage, &repair).map_err(refused)?;
@@ -124,7 +141,7 @@ impl SalvageOptions {
             salvaged::mark(path)?;
         }
         let lost = Losses::find(&repair).map_err(refused)?;
-        if lost.system.is_empty() && !rebuilds {
+        if lost.system.is_empty() && !rebuilds && !has_misplaced {
             let message = format!("the system records of {shown} are intact; start it as it is");
             return Err(Exit::failure(message));
         }

@@ -13,8 +13,9 @@ use lsm_tree::{CompressionType, InternalValue, SeqNo, Slice, Table};
 use super::output::{Layout, Output};
 use super::salvage::{Salvage, in_file};
 use super::store::MARGIN_BYTES;
+use super::table_file::check_identity;
 use super::tree::{file_bytes, find, first_key, last_key};
-use super::{DiskEngine, spaced, translate};
+use super::{DiskEngine, misplaced, spaced, translate};
 use crate::engine::corruption::CorruptionLatch;
 use crate::engine::{EngineError, KvEngine, Space, long_keys};
 
@@ -37,7 +38,12 @@ impl DiskEngine {
     pub(crate) fn survey(&self) -> Result<Damage<'_>, EngineError> {
         let (tree, mut files) = (self.store.tree(), Vec::new());
         for id in self.latch().suspects().into_keys() {
-            match tree.files().find(|file| file.id() == id).map(Salvage::of).transpose()? {
+            match tree
+                .files()
+                .find(|file| file.id() == id)
+                .map(|file| self.salvage(file))
+                .transpose()?
+            {
                 None => self.latch().forget(id),
                 Some(salvage) if salvage.gaps.is_empty() => self.replace_file(&salvage)?,
                 Some(salvage) => files.push(salvage),
@@ -49,7 +55,16 @@ impl DiskEngine {
         Ok(Damage { engine: self, files, listed_keys_max: LISTED_KEYS_MAX })
     }
 
-    fn replace_file(&self, salvage: &Salvage) -> Result<(), EngineError> {
+    /// Fails if the file has a misplaced block, whose effects no repair can bound.
+    fn salvage(&self, file: &Table) -> Result<Salvage, EngineError> {
+        let salvage = Salvage::read(file)?;
+        if !salvage.misplaced.is_empty() || check_identity(file).is_err() {
+            self.latch().distrust(misplaced::describe(file));
+        }
+        self.latch().check_trusted().map(|()| salvage)
+    }
+
+    pub(super) fn replace_file(&self, salvage: &Salvage) -> Result<(), EngineError> {
         let (store, old) = (&self.store, &salvage.table);
         store.check_room(file_bytes(old) + MARGIN_BYTES)?;
         let is_compressed = old.metadata.data_block_compression != CompressionType::None;

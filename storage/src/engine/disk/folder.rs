@@ -68,8 +68,23 @@ enum State {
     OneManifest(Option<String>),
 }
 
+/// Whether opening compares the smallest files with their checksums.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SmallFiles {
+    Checked,
+    Unchecked,
+}
+
 pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
-    let mut opened = inspect(folder, options)?;
+    open_with(folder, options, SmallFiles::Checked)
+}
+
+pub(super) fn open_with(
+    folder: &Path,
+    options: &DiskOptions,
+    small_files: SmallFiles,
+) -> Result<Opened, EngineError> {
+    let mut opened = inspect(folder, options, small_files)?;
     if opened.cleanup.is_flushed {
         return Ok(opened);
     }
@@ -80,7 +95,7 @@ pub(super) fn open(folder: &Path, options: &DiskOptions) -> Result<Opened, Engin
     library::repair(folder, opened.cleanup.keyspace)?;
     drop(opened);
     let unflushed = library::read_log(folder, options)?;
-    opened = inspect(folder, options)?;
+    opened = inspect(folder, options, small_files)?;
     opened.cleanup.is_flushed = unflushed.is_none();
     Ok(Opened { unflushed, ..opened })
 }
@@ -92,7 +107,11 @@ pub(super) fn keyspace_of_rows(folder: &Path) -> Result<(u64, PathBuf), EngineEr
     Ok((keyspace, folder.join(KEYSPACES).join(keyspace.to_string())))
 }
 
-fn inspect(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> {
+fn inspect(
+    folder: &Path,
+    options: &DiskOptions,
+    small_files: SmallFiles,
+) -> Result<Opened, EngineError> {
     let lock = folder.join(LOCK).exists().then(|| lock(folder)).transpose()?;
     let (keyspace, tree) = keyspace_of_rows(folder)?;
     let tables = tree.join(TABLES_FOLDER);
@@ -123,7 +142,9 @@ fn inspect(folder: &Path, options: &DiskOptions) -> Result<Opened, EngineError> 
         });
         runs.push(files.collect::<Result<Vec<_>, _>>()?);
     }
-    table_file::check_smallest(runs.iter().flatten())?;
+    if small_files == SmallFiles::Checked {
+        table_file::check_smallest(runs.iter().flatten())?;
+    }
     let unlisted = ids.iter().map(|id| tables.join(id.to_string())).collect();
     let manifest = Manifest { folder: tree, number: stored.number, journals };
     let folder = folder.to_owned();

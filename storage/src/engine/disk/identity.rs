@@ -42,6 +42,9 @@ impl DiskEngine {
         space: Space,
         keys: &Range<Vec<u8>>,
     ) -> Result<(), EngineError> {
+        if !Mutation::SendsUnverified.is_active() {
+            self.latch().check_trusted()?;
+        }
         let (start, end) = (spaced(space, &keys.start), spaced(space, &keys.end));
         self.verified.lock().retain(|_, at| at.elapsed() < VERIFIED_FOR);
         for run in &self.store.tree().runs {
@@ -53,6 +56,7 @@ impl DiskEngine {
                     continue;
                 }
                 if let Err(EngineError::Corrupt(reason)) = guarded(|| check_identity(file)) {
+                    self.latch().distrust(reason.clone());
                     let error = EngineError::BadBlock { file: file.id(), reason };
                     self.latch().observe(&error);
                     return Err(error);

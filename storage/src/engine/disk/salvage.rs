@@ -11,7 +11,6 @@ use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
 use lsm_tree::{CompressionType, Error, InternalValue, Slice, Table};
 
-use super::table_file::check_identity;
 use super::tree::{file_bytes, first_key, last_key};
 use super::{is_damage, translate};
 use crate::engine::EngineError;
@@ -35,6 +34,8 @@ pub(super) struct Salvage {
     pub table: Table,
     /// The intact data blocks.
     blocks: Vec<BlockHandle>,
+    /// The data blocks that have a valid checksum, but other keys. They count as bad.
+    pub misplaced: Vec<BlockHandle>,
     /// The key ranges of the bad data blocks, in order.
     pub gaps: Vec<Range<Vec<u8>>>,
     /// The parts of the Bloom filter, each with its last key. `None` if one is unreadable.
@@ -42,13 +43,17 @@ pub(super) struct Salvage {
 }
 
 impl Salvage {
-    /// Reads all blocks of `table`, bypassing the block cache. Fails if it cannot tell which are bad.
-    pub fn of(table: &Table) -> Result<Salvage, EngineError> {
-        check_identity(table)?;
+    /// Reads all blocks of `table`, bypassing the block cache.
+    pub fn read(table: &Table) -> Result<Salvage, EngineError> {
         let after = |key: &[u8]| [key, &[0]].concat();
         let everything = first_key(table).to_vec()..after(last_key(table));
-        let mut salvage =
-            Salvage { table: table.clone(), blocks: Vec::new(), gaps: Vec::new(), filters: None };
+        let mut salvage = Salvage {
+            table: table.clone(),
+            blocks: Vec::new(),
+            misplaced: Vec::new(),
+            gaps: Vec::new(),
+            filters: None,
+        };
         let reader = match Reader::open(table) {
             Err(EngineError::BadBlock { .. }) => {
                 salvage.gaps.push(everything);
@@ -66,11 +71,14 @@ impl Salvage {
         };
         let mut start = everything.start;
         for (last, handle) in listed {
-            // A misplaced block has a valid checksum, but other keys.
             let found = reader.entries(handle).ok().and_then(|mut entries| entries.pop());
-            match found.is_some_and(|entry| entry.key.user_key == last) {
-                true => salvage.blocks.push(handle),
-                false => salvage.gaps.push(start..after(&last)),
+            match found {
+                Some(entry) if entry.key.user_key == last => salvage.blocks.push(handle),
+                Some(_) => {
+                    salvage.misplaced.push(handle);
+                    salvage.gaps.push(start..after(&last));
+                }
+                None => salvage.gaps.push(start..after(&last)),
             }
             start = after(&last);
         }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 use super::manifest::Listed;
 use super::tree::file_bytes;
-use super::{damaged, unreadable};
+use super::{damaged, misplaced, unreadable};
 use crate::engine::EngineError;
 
 /// Each engine has its own caches, so all can use one id.
@@ -90,7 +90,7 @@ pub(super) fn check_identity(file: &Table) -> Result<(), EngineError> {
         && check_section_list(&file.path).is_ok()
         && verify_blocks(&file.path).is_some()
     {
-        return Err(damaged(&file.path, "does not match its checksum in the manifest"));
+        return Err(EngineError::Corrupt(misplaced::describe(file)));
     }
     Ok(())
 }

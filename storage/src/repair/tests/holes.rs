@@ -469,6 +469,7 @@ fn outdated_block_is_neither_merged_nor_sent() {
     node.engine().write(&batch).expect("written");
     assert!(node.reclaim(&mut || true).is_err() && path.exists());
     assert!(node.verify(&mut |_| true).is_err());
+    assert!(matches!(node.get(&row_key(1), node.watermark()), Err(ReadError::Corrupt(_))));
     let mut copy = node.copy_out();
     assert!(copy.next_chunk(1 << 20).is_err() && copy.next_chunk(1 << 20).is_err());
     let (range, tau) = (KeyRange::all(Space::Latest), node.watermark());

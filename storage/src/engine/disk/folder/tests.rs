@@ -104,7 +104,8 @@ fn any_one_damaged_file_without_rows_is_repaired_also_for_a_rollback() {
         for (number, damage) in damages.into_iter().enumerate() {
             let folder = folder_of(&with(&new, name, damage));
             assert_eq!(read(folder.path()), Ok(b"new".to_vec()), "{name:?}, damage {number}");
-            let state = inspect(folder.path(), &options()).unwrap().cleanup.state;
+            let state =
+                inspect(folder.path(), &options(), SmallFiles::Checked).unwrap().cleanup.state;
             assert!(matches!(state, State::Intact), "{name:?}, damage {number}");
             assert_eq!(read_with_fjall(folder.path()), b"new", "{name:?}, damage {number}");
         }

@@ -13,6 +13,7 @@
 
 mod bad_blocks;
 mod faults;
+mod misplaced_blocks;
 mod plan;
 mod several;
 mod subject;
