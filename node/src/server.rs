@@ -200,6 +200,8 @@ impl Server {
     async fn serve(&self, listeners: SqlListeners, stops: &mut StopSignals) -> Result<Ended, Exit> {
         let Server { options, directory, member, status, .. } = self;
         tokio::select! {
+            biased;
+            () = until_own_removal(member) => return Err(NodeError::Removed.into()),
             ready = member.become_ready() => ready?,
             () = stops.wait() => return Ok(Ended::Stopped),
         }
@@ -259,17 +261,19 @@ impl Server {
         let state = self.member.membership().own_state();
         let is_leaving = matches!(state, NodeState::Leaving | NodeState::Gone);
         let has_served = self.status.phase() != Phase::Starting;
+        let is_removed = self.member.is_removed() || state == NodeState::Gone;
         match ended {
+            Ok(Ended::Forced) if is_removed => self.directory.mark_removed()?,
             Ok(Ended::Forced) => {}
             Ok(Ended::Stopped) => {
                 self.status.backup.finish().await;
-                if self.options.ephemeral && ephemeral::leave(&self.member).await {
+                if is_removed || self.options.ephemeral && ephemeral::leave(&self.member).await {
                     self.directory.mark_removed()?;
                     announcement::announce_removal(&self.directory);
                 }
                 self.member.shutdown().await;
             }
-            Err(exit) if !self.member.is_removed() => return Err(exit),
+            Err(exit) if !is_removed => return Err(exit),
             Err(_) if !(is_leaving && has_served) => {
                 return Err(removed(&mut self.directory, &self.options));
             }
@@ -287,6 +291,13 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.member.abort();
     }
+}
+
+/// Resolves once the node has applied its own removal. It would never become ready then.
+async fn until_own_removal(member: &Member) {
+    let membership = member.membership();
+    // The wait cannot fail, because `membership` owns the channel's sender.
+    let _ = membership.subscribe().wait_for(|_| membership.own_state() == NodeState::Gone).await;
 }
 
 /// Marks the data directory as removed after the node's peers have decommissioned it, so that the

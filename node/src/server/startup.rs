@@ -10,11 +10,11 @@ use data_directory::DataDirectory;
 use data_directory::disk_space::SpaceGuard;
 use data_directory::platform::SystemPlatform;
 use data_directory::recovery::{self, Recovery};
-use data_directory::rejoin::{self, RejoinOptions, Rows};
-use exit::Exit;
+use data_directory::rejoin::{self, Rows};
+use exit::{Code, Exit};
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::transfer::join::{Admission, JoinRequest};
-use membership::{Member, NodeError, Platform, Role};
+use membership::{Member, NodeError, NodeState, Platform, Role};
 use query_processor::Shortcut;
 use storage::{DiskOptions, PageOptions, StorageOptions};
 use tokio::signal::unix::SignalKind;
@@ -67,8 +67,8 @@ impl Server {
         let config = member_config(&options, &directory, &description, platform, network, &rpc);
         let http_addr = address_of(&listeners.http)?.to_string();
         let http_listener = LimitedListener::new(listeners.http, files.http_connections);
-        let rejoin = rejoin_options(&options, &description);
-        let member = match open_member(config, &directory, rejoin, &recovery, stops).await? {
+        let opening = open_member(config, &mut directory, &options, &description, &recovery, stops);
+        let member = match opening.await? {
             Opened::Running(member) => member,
             Opened::Behind(resync) => {
                 runtime::spawn(async { axum::serve(http_listener, http::resync_router()).await });
@@ -217,14 +217,20 @@ fn member_config(
 /// after the restart.
 async fn open_member(
     mut config: MemberConfig,
-    directory: &DataDirectory,
-    options: RejoinOptions<'_>,
+    directory: &mut DataDirectory,
+    options: &StartOptions,
+    description: &JoinRequest,
     recovery: &Recovery,
     stops: &mut StopSignals,
 ) -> Result<Opened, Exit> {
     // A quorum recovery restarts the node with the same options, and has compared all remaining logs.
     config.waits_for_voters &= !recovery.is_finishing();
     let (nodes, network) = (rejoin::cached_nodes(&config.platform), config.network.clone());
+    // The node may have applied its removal, and been killed before it marked its directory.
+    let own = nodes.iter().find(|one| one.node == directory.identity.node_id);
+    if own.is_some_and(|own| own.state == NodeState::Gone) {
+        return Err(removed(directory, options));
+    }
     let opened = match rejoin::check_log_exists(directory, &nodes) {
         Ok(()) => Member::open(config).await,
         Err(error) => Err(error),
@@ -238,8 +244,12 @@ async fn open_member(
         }
     };
     let exit = Exit::from(error);
-    let candidate = rejoin::Candidate { options, directory, network: &network, nodes, rows };
-    Err(candidate.replace(exit, stops.wait()).await)
+    let rules = rejoin_options(options, description);
+    let candidate = rejoin::Candidate { options: rules, directory, network: &network, nodes, rows };
+    let exit = candidate.replace(exit, stops.wait()).await;
+    // A node that restarts to join again leaves its old id behind anyway.
+    let is_removed = *network.decommissioned().borrow() && exit.code != Code::Restart;
+    Err(if is_removed { removed(directory, options) } else { exit })
 }
 
 fn configure_security(

@@ -23,6 +23,7 @@ mod recovery;
 mod regions;
 mod rejoin;
 mod remote_sql;
+mod removed_nodes;
 mod repair;
 mod rollout;
 mod rust_driver;
