@@ -159,7 +159,8 @@ features! {
     }
     V7 {
         ClusterAccess: "The cluster stores its access rules and revocations, and passes them to its standbys and archives.",
-        SkippedIds: "A cluster that has lost commits skips the ids that they may have used.",
+        IdLeases: "A node assigns transaction ids under a lease, and reports those that may still commit.",
+        BoundBodies: "Stored definitions can have a WITH query that writes, and the other SQL that bodies kept as text.",
         GuardedReplay: "A replay of lost transactions records what it has applied, and sets conflicting transactions aside.",
     }
 }

@@ -16,7 +16,7 @@ use crate::execution::environment::StatementEnvironment;
 use crate::execution::peers::ask_cluster;
 use crate::services::interruptible;
 use crate::services::peers::{Request, Response, SessionFilter};
-use crate::services::running_ids::{self, Unfinished, lease};
+use crate::services::running_ids::{Unfinished, lease};
 
 /// A session's last result of `pg_current_snapshot()`.
 pub struct ReportedSnapshot {
@@ -54,7 +54,7 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
     // Nodes of earlier releases publish no lower bound while they assign an id.
     services.require_version(Feature::CurrentSnapshot, "pg_current_snapshot()")?;
     let xmax = Xid::first_at(tau.min(services.clock.now().earliest));
-    let (Unfinished { xmax, mut running }, last_commit) = match services.has(running_ids::FEATURE) {
+    let (Unfinished { xmax, mut running }, last_commit) = match services.has(Feature::IdLeases) {
         true => unfinished_ids(environment, tau, xmax)?,
         false => (held_ids(environment, xmax)?, tau),
     };

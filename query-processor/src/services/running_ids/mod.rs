@@ -33,8 +33,6 @@ use crate::services::Services;
 use crate::services::interruptible::{self, WaitMutex};
 use crate::services::peers::{SessionFilter, sessions};
 
-/// The feature from which on nodes take leases and send reports.
-pub(crate) const FEATURE: Feature = Feature::SkippedIds;
 /// The pause between two attempts to make an unknown outcome final.
 const RESOLUTION_PAUSE: Duration = Duration::from_millis(500);
 
@@ -125,7 +123,7 @@ impl Default for RunningIds {
 impl RunningIds {
     /// Assigns an id. If the node has no lease, this waits for a commit.
     pub fn assign(&self, services: &Services) -> SqlResult<Xid> {
-        let leased_at = match services.has(FEATURE) {
+        let leased_at = match services.has(Feature::IdLeases) {
             true => self.ensure_lease(services)?,
             false => Timestamp::ZERO,
         };

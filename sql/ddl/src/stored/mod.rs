@@ -104,7 +104,7 @@ pub(crate) fn require_decodable(
         )?;
     }
     if bound.properties.has_newer_write {
-        environment.require_version(Feature::ClusterAccess, "this SQL in a stored definition")?;
+        environment.require_version(Feature::BoundBodies, "this SQL in a stored definition")?;
     }
     match bound.properties.has_newer_sql {
         true => environment.require_version(Feature::NewerSql, "this SQL in a stored definition"),
