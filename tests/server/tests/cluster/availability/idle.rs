@@ -8,7 +8,7 @@ use tests::connect::{connect, rows};
 use tests::wait::poll_async;
 use tests::{Options, forming};
 
-use super::proxy::{Fault, counted_link};
+use super::proxy::{Counts, Fault, counted_link};
 use super::{LIMIT, retry, until};
 
 /// Raft heartbeats and their responses take 20 writes a second, and node heartbeats and clock probes
@@ -18,11 +18,11 @@ const WINDOW: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn idle_cluster_goes_quiet_and_still_replaces_a_silent_leader() {
-    let (mut nodes, writes) = ([4; 3].map(Options::adjudicators), Arc::new(AtomicUsize::new(0)));
+    let (mut nodes, counts) = ([4; 3].map(Options::adjudicators), Arc::new(Counts::default()));
     let mut links = Vec::new();
     for pair in [[0, 1], [0, 2], [1, 2]] {
         let ends = nodes.get_disjoint_mut(pair).expect("two nodes");
-        links.push((pair, counted_link(ends, writes.clone()).await));
+        links.push((pair, counted_link(ends, counts.clone()).await));
     }
     let servers = forming::nodes_of(nodes.into(), None);
     retry(&connect(&servers[0]).await, "create table if not exists t as select 7 as id").await;
@@ -30,9 +30,9 @@ async fn idle_cluster_goes_quiet_and_still_replaces_a_silent_leader() {
     // A busy machine delays responses, which makes heartbeats frequent. So wait for one quiet window.
     let fewest = AtomicUsize::new(usize::MAX);
     let is_quiet = || async {
-        writes.store(0, Ordering::Relaxed);
+        counts.writes.store(0, Ordering::Relaxed);
         tokio::time::sleep(WINDOW).await;
-        let per_second = writes.load(Ordering::Relaxed) / WINDOW.as_secs() as usize;
+        let per_second = counts.writes.load(Ordering::Relaxed) / WINDOW.as_secs() as usize;
         fewest.fetch_min(per_second, Ordering::Relaxed);
         (1..=WRITES_PER_SECOND_MAX).contains(&per_second).then_some(())
     };

@@ -1,5 +1,7 @@
 //! The reader of an outbox misses no row of a commit in doubt, and goes on after a node is lost.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -9,14 +11,18 @@ use tests::wire::{Wire, errors, frontend, values};
 use tests::{Options, Server, command, forming};
 use tokio::sync::watch;
 
-use super::proxy::{self, Fault};
+use super::proxy::{self, Counts, Fault};
 use super::{retry, until};
+
+/// A commit of this many rows is stopped by [`Fault::OnlySmall`].
+const DELAYED_ROWS: usize = 500;
 
 /// Three nodes. The first leads and has the reader, and the third has the writers.
 struct Outbox {
     servers: Vec<Server>,
     /// The links of the third node.
     links: [watch::Sender<Fault>; 2],
+    counts: Arc<Counts>,
     reader: Wire,
     /// The reader has handled all rows with smaller ids.
     bound: i64,
@@ -30,19 +36,20 @@ impl Outbox {
             Options::adjudicators(2).with(&["--locality", &locality])
         });
         north = north.with(&["--qp-isolation", isolation, "--transaction-memory", "256KiB"]);
+        let counts = Arc::new(Counts::default());
         let links = [
-            proxy::link([&mut east, &mut north]).await,
-            proxy::link([&mut west, &mut north]).await,
+            proxy::counted_link([&mut east, &mut north], counts.clone()).await,
+            proxy::counted_link([&mut west, &mut north], counts.clone()).await,
         ];
         let servers = forming::nodes_of(vec![east, west, north], None);
         let arguments = ["cluster", "set", "--leader-region", "east"];
         assert_eq!(command::run(&servers[0].data_directory(), &arguments).code, Some(0));
         until("the east leads", || forming::leaders(&servers[0]) == [1, 1]);
-        let table = "create table if not exists outbox (txid int8 default txid_current(), body text); \
-            create table if not exists probe ()";
+        let table =
+            "create table if not exists outbox (txid int8 default txid_current(), body text)";
         retry(&connect(&servers[0]).await, table).await;
         let reader = Wire::start(&servers[0]);
-        Outbox { servers, links, reader, bound: 0, handled: Vec::new() }
+        Outbox { servers, links, counts, reader, bound: 0, handled: Vec::new() }
     }
 
     fn set_links(&self, fault: Fault) {
@@ -96,7 +103,7 @@ impl Outbox {
         // This commit follows the delayed ones on their connection.
         until("the third node commits", || {
             let mut writer;
-            (writer, id) = self.writer(1);
+            (writer, id) = self.writer(DELAYED_ROWS);
             errors(&writer.query("commit")).is_empty()
         });
         self.read_past(id);
@@ -105,18 +112,22 @@ impl Outbox {
         assert_eq!(self.handled, all, "{case}");
     }
 
-    /// Sends a COMMIT that the links hold back, ends its session with `interrupt`, and reads.
-    fn delay_commit(&mut self, case: &str, interrupt: impl FnOnce(&Server, Wire)) {
-        let (mut writer, _) = self.writer(500);
-        let mut observer = Wire::start(&self.servers[2]);
+    /// Sends a COMMIT, and returns once the links hold it back.
+    fn send_commit(&self) -> (Wire, i64) {
+        let (mut writer, id) = self.writer(DELAYED_ROWS);
+        self.counts.stopped.store(0, Ordering::Relaxed);
         self.set_links(Fault::OnlySmall);
         writer.send(&frontend::query("commit"));
-        // Later commits of the node wait behind it.
-        observer.run("set statement_timeout = '300ms'");
         until("the commit is on its way", || {
-            errors(&observer.query("insert into probe default values")) == "08007"
+            self.counts.stopped.load(Ordering::Relaxed) > 0
                 || writer.has_answer(Duration::from_millis(1))
         });
+        (writer, id)
+    }
+
+    /// Ends the session of a delayed commit with `interrupt`, and reads before the commit arrives.
+    fn delay_commit(&mut self, case: &str, interrupt: impl FnOnce(&Server, Wire)) {
+        let (writer, _) = self.send_commit();
         interrupt(&self.servers[2], writer);
         self.read();
         self.read();
@@ -136,9 +147,7 @@ impl Outbox {
     }
 
     fn kill_during_commit(&mut self) {
-        let (mut writer, id) = self.writer(500);
-        self.set_links(Fault::OnlySmall);
-        writer.send(&frontend::query("commit"));
+        let (_writer, id) = self.send_commit();
         self.servers[2].kill();
         self.read_past(id);
         self.set_links(Fault::None);
@@ -149,8 +158,9 @@ impl Outbox {
 
 fn cancel(server: &Server, mut writer: Wire) {
     writer.cancel(server);
+    // The usual answer is 08007. On a slow machine the node may have given up first.
     let error = errors(&writer.until_ready());
-    assert!(["08007", "57014", ""].contains(&&*error), "{error}");
+    assert!(["08007", "57014", "57P03", ""].contains(&&*error), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

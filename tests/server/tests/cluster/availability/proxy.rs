@@ -29,16 +29,25 @@ pub enum Fault {
 
 const SMALL_BYTES_MAX: usize = 8 << 10;
 
+/// What a link has carried.
+#[derive(Default)]
+pub struct Counts {
+    /// The forwarded writes.
+    pub writes: AtomicUsize,
+    /// The writes that [`Fault::OnlySmall`] has stopped.
+    pub stopped: AtomicUsize,
+}
+
 /// Sets up proxies for the traffic between two nodes, which must not have started yet. The returned
 /// sender selects the fault that the proxies inject.
 pub async fn link(ends: [&mut Options; 2]) -> watch::Sender<Fault> {
     counted_link(ends, Arc::default()).await
 }
 
-/// Like [`link`], and adds the number of forwarded writes to `writes`.
+/// Like [`link`], and adds its traffic to `counts`.
 pub async fn counted_link(
     mut ends: [&mut Options; 2],
-    writes: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
 ) -> watch::Sender<Fault> {
     let fault = watch::Sender::new(Fault::None);
     let addresses = ends.each_mut().map(|end| *end.node.get_or_insert_with(free_address));
@@ -46,10 +55,10 @@ pub async fn counted_link(
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let (proxy, target) = (listener.local_addr().expect("bound"), addresses[1 - dialer]);
         end.more.extend(["--reach".to_owned(), format!("{target}={proxy}")]);
-        let (fault, writes) = (fault.subscribe(), writes.clone());
+        let (fault, counts) = (fault.subscribe(), counts.clone());
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(proxy_connection(near, target, dialer, fault.clone(), writes.clone()));
+                tokio::spawn(proxy_connection(near, target, dialer, fault.clone(), counts.clone()));
             }
         });
     }
@@ -61,14 +70,14 @@ async fn proxy_connection(
     target: SocketAddr,
     dialer: usize,
     fault: watch::Receiver<Fault>,
-    writes: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
 ) -> std::io::Result<()> {
     let mut far = TcpStream::connect(target).await?;
     near.set_nodelay(true).and(far.set_nodelay(true))?;
     let (near, far) = (near.split(), far.split());
     tokio::select! {
-        ended = forward(near.0, far.1, dialer, fault.clone(), &writes) => ended,
-        ended = forward(far.0, near.1, 1 - dialer, fault, &writes) => ended,
+        ended = forward(near.0, far.1, dialer, fault.clone(), &counts) => ended,
+        ended = forward(far.0, near.1, 1 - dialer, fault, &counts) => ended,
     }
 }
 
@@ -77,7 +86,7 @@ async fn forward(
     mut to: impl AsyncWrite + Unpin,
     sender: usize,
     mut fault: watch::Receiver<Fault>,
-    writes: &AtomicUsize,
+    counts: &Counts,
 ) -> std::io::Result<()> {
     let mut buffer = vec![0; 16 << 10];
     loop {
@@ -85,6 +94,9 @@ async fn forward(
         let current = *fault.borrow();
         if let Fault::Slow(per_byte) = current {
             tokio::time::sleep(per_byte * count as u32).await;
+        }
+        if current == Fault::OnlySmall && count > SMALL_BYTES_MAX {
+            counts.stopped.fetch_add(1, Ordering::Relaxed);
         }
         let open = fault.wait_for(|now| match *now {
             Fault::None | Fault::Reset | Fault::Slow(_) => true,
@@ -95,7 +107,7 @@ async fn forward(
         if !open.await.is_ok_and(|now| *now != Fault::Reset) || count == 0 {
             return Ok(());
         }
-        writes.fetch_add(1, Ordering::Relaxed);
+        counts.writes.fetch_add(1, Ordering::Relaxed);
         to.write_all(&buffer[..count]).await?;
     }
 }
