@@ -164,7 +164,7 @@ test("a restart of the node says what has become of a transaction and of a run",
   await witness.run("BEGIN");
   await user.page.route(SQL_ROUTE, () => undefined, { times: 1 });
   await user.submit("INSERT INTO t VALUES (1)");
-  await node.stop("SIGKILL");
+  await node.kill();
   node = await startInsecureNode(folder, new URL(node.url).port);
   await witness.see("its transaction in postgres was rolled back");
   await user.see("Your last run may or may not have committed");

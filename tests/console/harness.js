@@ -35,9 +35,12 @@ async function start(args, input, ready) {
   child.stdout.resume();
   return {
     printed,
-    /** @param {NodeJS.Signals} [signal] */
-    async stop(signal) {
-      child.kill(signal);
+    async stop() {
+      child.kill();
+      await exited;
+    },
+    async kill() {
+      child.kill("SIGKILL");
       await exited;
     },
   };
@@ -57,9 +60,9 @@ export async function startDemo(options) {
  */
 export async function startInsecureNode(folder, httpPort = "0") {
   const addresses = Object.entries({ sql: "0", http: httpPort, node: "0" }).flatMap(([name, port]) => [`--${name}-addr`, `127.0.0.1:${port}`]);
-  const { printed, stop } = await start(["start", "--insecure", "--data-dir", folder, ...addresses], "", "console_url");
+  const { printed, stop, kill } = await start(["start", "--insecure", "--data-dir", folder, ...addresses], "", "console_url");
   const { console_url: url, sql_url: sqlUrl } = JSON.parse(printed);
-  return { url, sqlUrl, stop };
+  return { url, sqlUrl, stop, kill };
 }
 
 /** @returns {Promise<Browser>} */
