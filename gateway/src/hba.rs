@@ -197,6 +197,8 @@ pub struct LoginAttempt<'a> {
 pub struct HbaRules {
     rules: Vec<Rule>,
     mappings: Vec<Mapping>,
+    /// Other lists of rules, each of which must admit a client too.
+    limits: Vec<Vec<Rule>>,
 }
 
 impl Default for HbaRules {
@@ -212,7 +214,12 @@ impl HbaRules {
 
     /// Fails with the line number and error of the first invalid line.
     pub fn new(lines: Vec<Line>) -> Result<HbaRules, (usize, String)> {
-        Ok(HbaRules { rules: all_valid(lines)?, mappings: Vec::new() })
+        Ok(HbaRules { rules: all_valid(lines)?, mappings: Vec::new(), limits: Vec::new() })
+    }
+
+    /// From now on, admits only the clients that the rules of `other` admit too.
+    pub fn limit_to(&mut self, other: HbaRules) {
+        self.limits.push(other.rules);
     }
 
     /// The files that the token rules name, with their paths as they are written.
@@ -222,10 +229,7 @@ impl HbaRules {
 
     /// Whether some rule admits clients without any proof of their identity.
     pub fn trusts_anybody(&self) -> bool {
-        self.usable().any(|rule| {
-            rule.auth_method == Some(AuthMethod::Trust)
-                && rule.client_certificate == ClientCertificate::NotRequired
-        })
+        self.usable().any(Rule::needs_no_proof)
     }
 
     /// Fails like [`HbaRules::new`].
@@ -289,15 +293,42 @@ impl HbaRules {
         self.rules.iter().any(wants)
     }
 
-    /// The first matching rule, with its method.
+    /// The first matching rule, with its method. With limits, it is the strictest of each list's
+    /// first match; there is none if they ask for different proofs.
     pub fn find_match(&self, attempt: LoginAttempt<'_>) -> Option<(AuthMethod, &Rule)> {
-        self.rules.iter().find_map(|rule| {
-            let auth_method = rule.auth_method?;
-            let matches = rule.addresses.contains(attempt.address)
-                && rule.databases.iter().any(|name| name.matches(attempt.database, attempt))
-                && rule.users.iter().any(|name| name.matches(attempt.user, attempt));
-            matches.then_some((auth_method, rule))
-        })
+        let mut strictest = first_match(&self.rules, attempt)?;
+        for limit in &self.limits {
+            let other = first_match(limit, attempt)?;
+            // The keys and maps of a limit are not loaded, so it can only add a password.
+            if strictest.needs_no_proof() && other.auth_method == Some(AuthMethod::Scram) {
+                strictest = other;
+            } else if !other.needs_no_proof() && !other.needs_same_proof(strictest) {
+                return None;
+            }
+        }
+        Some((strictest.auth_method?, strictest))
+    }
+}
+
+fn first_match<'a>(rules: &'a [Rule], attempt: LoginAttempt<'_>) -> Option<&'a Rule> {
+    rules.iter().find(|rule| {
+        rule.auth_method.is_some()
+            && rule.addresses.contains(attempt.address)
+            && rule.databases.iter().any(|name| name.matches(attempt.database, attempt))
+            && rule.users.iter().any(|name| name.matches(attempt.user, attempt))
+    })
+}
+
+impl Rule {
+    fn needs_no_proof(&self) -> bool {
+        self.auth_method == Some(AuthMethod::Trust)
+            && self.client_certificate == ClientCertificate::NotRequired
+    }
+
+    fn needs_same_proof(&self, other: &Rule) -> bool {
+        self.auth_method == other.auth_method
+            && self.client_certificate == other.client_certificate
+            && self.options_without_paths().eq(other.options_without_paths())
     }
 }
 

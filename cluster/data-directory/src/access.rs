@@ -8,7 +8,8 @@
 //!
 //! | a node loads a file that | rank of its text |
 //! | --- | --- |
-//! | has changed since the node last loaded it | `Edited`, above every text that the node knows |
+//! | has changed since the node last loaded it | `Edited` when it was saved, and above the known text |
+//! | has changed, but the known text is a later edit | none: see [`NodeCopy::is_superseded`] |
 //! | is unchanged, or that it sees for the first time | `Found`, and only if it knows no other text |
 //! | is missing | none: the known text stays |
 //! | applies to this node alone, before cluster version 7 | `Kept` |
@@ -28,6 +29,7 @@ use protocol::key::{ACCESS_TABLE, PRIMARY_INDEX, prefix};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::RULES_FILE;
 use crate::small_files::SmallFile;
 
 pub const FILE: SmallFile<'_> = SmallFile::json::<NodeCopy>("access.json");
@@ -55,7 +57,7 @@ pub enum Rank {
     /// A node enforced the file before the cluster stored rules. No other node's kept text replaces
     /// it there, because that one may admit more clients.
     Kept,
-    /// The file was edited, and loaded at this Unix time in nanoseconds.
+    /// The file was edited, and saved at this Unix time in nanoseconds.
     Edited(u64),
 }
 
@@ -71,6 +73,10 @@ pub struct Record {
     pub files: BTreeMap<String, Text>,
     /// The serial numbers of the revoked certificates by their issuer's name, both in hexadecimal.
     revoked: BTreeMap<String, BTreeSet<String>>,
+    /// The other texts of `pg_hba.conf` that nodes have kept, until that file is edited. A new node
+    /// admits only the clients that these admit too.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_kept_rules: BTreeSet<String>,
 }
 
 fn to_hex(bytes: &[u8]) -> String {
@@ -93,6 +99,11 @@ impl Record {
 
     pub fn text(&self, name: &str) -> Option<&str> {
         self.files.get(name).map(|file| file.text.as_str())
+    }
+
+    /// The text of a file, if a node has kept it from before the upgrade.
+    pub fn kept(&self, name: &str) -> Option<&str> {
+        self.files.get(name).filter(|file| file.rank == Rank::Kept).map(|file| file.text.as_str())
     }
 
     pub fn set(&mut self, name: &str, text: &str, rank: Rank) {
@@ -119,6 +130,11 @@ impl Record {
     /// Adds to the stored record what a node's copy has that is newer.
     pub fn add_newer(&mut self, copy: &Record) {
         self.merge(copy, |own, other| other > own);
+        if let Some(other) = copy.kept(RULES_FILE)
+            && self.kept(RULES_FILE).is_some_and(|own| own != other)
+        {
+            self.other_kept_rules.insert(other.to_owned());
+        }
     }
 
     /// Adds to a node's copy what the stored record has, unless the node has a newer or kept text.
@@ -135,6 +151,7 @@ impl Record {
         for (issuer, serials) in &other.revoked {
             self.revoked.entry(issuer.clone()).or_default().extend(serials.iter().cloned());
         }
+        self.other_kept_rules.extend(other.other_kept_rules.iter().cloned());
     }
 }
 
@@ -146,6 +163,8 @@ pub enum Occasion {
     Shared {
         /// The Unix time in nanoseconds.
         now: u64,
+        /// When the file was last changed, in the same unit.
+        saved_at: u64,
         /// A file that the node sees for the first time counts as edited.
         is_new_file_edited: bool,
     },
@@ -164,6 +183,8 @@ pub struct NodeCopy {
     pub borrowed: BTreeSet<String>,
     /// The node has served clients by its own rules, and has not seen the cluster's yet.
     pub was_separate: bool,
+    /// The node had rules of its own before the upgrade, so other nodes' kept rules do not limit it.
+    pub is_upgraded: bool,
     /// A restore has made the directory, so the files of the first start are meant for this cluster.
     pub is_restored: bool,
 }
@@ -181,9 +202,25 @@ impl NodeCopy {
         self.loaded.insert(place.to_owned(), current.clone()).map(|previous| previous != current)
     }
 
+    /// Whether the file at `place` has an edit that was saved before the text in force, and that did
+    /// not start from that text. Loading it, perhaps at a restart weeks later, would undo the later
+    /// edit. A rank in the future comes from a wrong clock, and shows no order.
+    pub fn is_superseded(&self, name: &str, place: &str, text: &str, when: Occasion) -> bool {
+        let Occasion::Shared { now, saved_at, .. } = when else { return false };
+        let Some(known) = self.record.files.get(name) else { return false };
+        let is_changed = self.loaded.contains_key(place) && !self.has_loaded(place, text);
+        is_changed
+            && known.text != text
+            && !self.has_loaded(place, &known.text)
+            && (Rank::Edited(saved_at)..=Rank::Edited(now)).contains(&known.rank)
+    }
+
     /// Loads the text of the file `name`, which this node has at `place`. Returns whether it was an
     /// edit.
     pub fn load(&mut self, name: &str, place: &str, text: Option<&str>, when: Occasion) -> bool {
+        if text.is_some_and(|text| self.is_superseded(name, place, text, when)) {
+            return false;
+        }
         let is_changed = self.note(place, text);
         let Some(text) = text.filter(|text| self.record.text(name) != Some(*text)) else {
             return false;
@@ -191,13 +228,14 @@ impl NodeCopy {
         let known = self.record.files.get(name).map(|file| file.rank);
         let rank = match when {
             Occasion::Separate(rank) => rank,
-            Occasion::Shared { now, is_new_file_edited }
+            Occasion::Shared { now, saved_at, is_new_file_edited }
                 if is_changed.unwrap_or(is_new_file_edited) =>
             {
+                let time = if is_changed.is_some() { saved_at } else { now };
                 // The previous edit may come from a node whose clock is ahead.
                 Rank::Edited(match known {
-                    Some(Rank::Edited(previous)) => now.max(previous.saturating_add(1)),
-                    Some(Rank::Found | Rank::Kept) | None => now,
+                    Some(Rank::Edited(previous)) => time.max(previous.saturating_add(1)),
+                    Some(Rank::Found | Rank::Kept) | None => time,
                 })
             }
             Occasion::Shared { .. } if known.is_none() => Rank::Found,
@@ -234,7 +272,11 @@ mod tests {
     const NAME: &str = "rules";
 
     fn load(node: &mut NodeCopy, text: Option<&str>, now: u64) {
-        node.load(NAME, NAME, text, Occasion::Shared { now, is_new_file_edited: false });
+        load_later(node, text, now, now);
+    }
+
+    fn load_later(node: &mut NodeCopy, text: Option<&str>, saved_at: u64, now: u64) {
+        node.load(NAME, NAME, text, Occasion::Shared { now, saved_at, is_new_file_edited: false });
     }
 
     /// Lets each node exchange twice with the stored record, and returns the texts that they enforce.
@@ -268,6 +310,23 @@ mod tests {
         assert_eq!(exchange(&mut Record::default(), &mut nodes), "eee", "lost commits");
         let revoked = Vec::from_iter(nodes[0].record.revocations());
         assert_eq!(revoked, [(b"ca".to_vec(), vec![0, 255])]);
+    }
+
+    #[test]
+    fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
+        let (mut stored, mut nodes) = (Record::default(), vec![NodeCopy::default(); 3]);
+        for node in &mut nodes {
+            load(node, Some("a"), 10);
+        }
+        load(&mut nodes[0], Some("c"), 30);
+        assert_eq!(exchange(&mut stored, &mut nodes[..2]), "cc");
+        load_later(&mut nodes[1], Some("b"), 20, 40);
+        load_later(&mut nodes[2], Some("b"), 20, 40);
+        assert_eq!(exchange(&mut stored, &mut nodes), "ccc");
+        load(&mut nodes[1], Some("b"), 50);
+        assert_eq!(exchange(&mut stored, &mut nodes), "bbb", "it was saved again");
+        load_later(&mut nodes[1], Some("d"), 1, 60);
+        assert_eq!(exchange(&mut stored, &mut nodes), "ddd", "it replaces the text in force");
     }
 
     #[test]

@@ -28,6 +28,13 @@ impl Name {
     }
 }
 
+impl Rule {
+    pub(super) fn options_without_paths(&self) -> impl Iterator<Item = &str> {
+        let options = self.options.iter().map(String::as_str);
+        options.map(|one| file_option(one).map_or(one, |(name, _)| name))
+    }
+}
+
 impl HbaRules {
     /// The rules and identity maps without comments, layout and paths. Nodes of different releases
     /// compare its hash, so its form must not change.
@@ -41,8 +48,7 @@ impl HbaRules {
             let mut words =
                 vec![names(&rule.databases), names(&rule.users), addresses, rule.method.to_owned()];
             words.extend(rule.client_certificate.option().map(str::to_owned));
-            let options = rule.options.iter().map(String::as_str);
-            words.extend(options.map(|one| quoted(file_option(one).map_or(one, |(name, _)| name))));
+            words.extend(rule.options_without_paths().map(quoted));
             words.join(" ")
         });
         let maps = self.mappings.iter().map(|one| {

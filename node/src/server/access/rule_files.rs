@@ -120,8 +120,9 @@ impl RuleFiles {
         let Texts { own_rules, rules, maps } = self.read(state, is_reload)?;
         state.own_rules = own_rules;
         let is_restored = std::mem::take(&mut state.copy.is_restored);
-        let when = state.occasion(is_restored);
+        let when = state.occasion(&self.rules, is_restored);
         let is_edited = state.copy.load(RULES_FILE, RULES_FILE, rules.as_deref(), when);
+        let when = state.occasion(&self.maps, is_restored);
         state.copy.load(MAPS_FILE, MAPS_FILE, maps.as_deref(), when);
         let paths = key_files(&state.copy.record);
         let places = Vec::from_iter(paths.iter().map(|path| self.place_of(path)));
@@ -148,7 +149,7 @@ impl RuleFiles {
         if data_directory_of(&file).is_some_and(|owner| !is_same_folder(owner, &self.data_dir)) {
             state.copy.borrowed.insert(place.clone());
         }
-        let when = state.occasion(is_edited);
+        let when = state.occasion(&file, is_edited);
         let is_borrowed = state.is_shared() && state.copy.borrowed.contains(&place);
         let copy = &mut state.copy;
         let was_in_force = copy.record.text(&name).is_some_and(|old| copy.has_loaded(&place, old));
@@ -220,16 +221,22 @@ impl RuleFiles {
                 && let Ok(text) = read_limited(file)
             {
                 let remedy = format!("Copy {} over it", self.data_dir.join(name).display());
-                let shown = file.display().to_string();
-                found.push((name.to_owned(), name.to_owned(), shown, split(name, &text).1, remedy));
+                found.push((
+                    name.to_owned(),
+                    name.to_owned(),
+                    file.clone(),
+                    split(name, &text).1,
+                    remedy,
+                ));
             }
         }
         for path in &state.key_files {
             let (name, place) = (key_file_name(path), self.place_of(path));
-            match read_key_file(&self.folder.join(path)) {
+            let file = self.folder.join(path);
+            match read_key_file(&file) {
                 Ok(Some(text)) => {
                     let remedy = "Delete it, or copy the current one over it".to_owned();
-                    found.push((name, place.clone(), place, text, remedy));
+                    found.push((name, place, file, text, remedy));
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -237,13 +244,18 @@ impl RuleFiles {
                 }
             }
         }
-        for (name, place, shown, text, remedy) in found {
+        for (name, place, file, text, remedy) in found {
+            let shown = file.display();
             let Some(in_force) = state.copy.record.text(&name) else { continue };
             if in_force == text {
                 state.copy.note(&place, Some(&text));
             } else if state.copy.has_loaded(&place, &text) {
                 warnings.push(format!(
                     "{shown} is outdated, and the cluster's version applies instead. {remedy} before you edit it."
+                ));
+            } else if state.copy.is_superseded(&name, &place, &text, state.occasion(&file, false)) {
+                warnings.push(format!(
+                    "{shown} was saved before the cluster's version, which applies instead. {remedy}, or save it again and reload to replace the cluster's."
                 ));
             }
         }

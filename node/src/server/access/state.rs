@@ -1,6 +1,8 @@
 //! The rules that a node enforces, and how they differ from those that its cluster stores.
 
 use std::collections::BTreeSet;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use data_directory::access::{FILE, NodeCopy, Occasion, Rank, Record};
@@ -55,6 +57,8 @@ pub(super) struct Standing {
     /// The node has something to add to the cluster's record.
     pub has_news: bool,
     has_own_rules: bool,
+    /// The rules that other nodes have kept limit this node's.
+    is_limited: bool,
     is_witness: bool,
     differences: Vec<(String, Difference)>,
 }
@@ -64,15 +68,30 @@ pub(super) fn key_file_name(path: &Path) -> String {
     format!("{KEY_FILE_PREFIX}{}", path.display())
 }
 
+/// When a file or the link to it was last changed, in Unix nanoseconds. Unlike the modification
+/// time, this is not taken over from the source of a copy.
+fn changed_at(file: &Path) -> Option<u64> {
+    let nanos = |metadata: Metadata| {
+        metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec())
+    };
+    let target = nanos(file.metadata().ok()?);
+    let link = nanos(file.symlink_metadata().ok()?);
+    u64::try_from(target.max(link)).ok()
+}
+
 /// Every text was valid when it was loaded. If this release rejects one, nobody can log in by it.
 fn rules_of(own_rules: &str, record: &Record) -> HbaRules {
     let text = record.text(RULES_FILE).unwrap_or(HbaRules::DEFAULT);
     let rules = HbaRules::new(parse(&format!("{own_rules}{text}")));
-    let mut rules = rules.or_else(|_| HbaRules::new(parse(own_rules))).expect("valid own rules");
+    let mut rules = rules.unwrap_or_else(|_| rules_without_text(own_rules));
     if let Err((line, error)) = rules.set_maps(parse_maps(record.text(MAPS_FILE).unwrap_or(""))) {
         tracing::debug!(line, error, "ignoring invalid identity maps");
     }
     rules
+}
+
+fn rules_without_text(own_rules: &str) -> HbaRules {
+    HbaRules::new(parse(own_rules)).expect("valid own rules")
 }
 
 /// The paths of the key files, as the record's rules have them.
@@ -90,6 +109,9 @@ pub(super) fn forget_unused_files(record: &mut Record) {
     used.insert(RULES_FILE.to_owned());
     used.extend(uses_maps(record).then(|| MAPS_FILE.to_owned()));
     record.files.retain(|name, _| used.contains(name));
+    if record.kept(RULES_FILE).is_none() {
+        record.other_kept_rules.clear();
+    }
 }
 
 /// The stored record with what `copy` has that is newer; `None` if it has nothing.
@@ -116,6 +138,7 @@ impl State {
         let is_shared = identity.cluster_version.has(Feature::ClusterAccess);
         let mut copy = saved.clone();
         copy.was_separate |= !is_shared && identity.role.serves_sql();
+        copy.is_upgraded |= copy.was_separate;
         State {
             copy,
             saved,
@@ -132,9 +155,11 @@ impl State {
         self.is_shared
     }
 
-    pub fn occasion(&self, is_new_file_edited: bool) -> Occasion {
+    pub fn occasion(&self, file: &Path, is_new_file_edited: bool) -> Occasion {
+        let now = machine_time().0;
+        let saved_at = changed_at(file).map_or(now, |time| time.min(now));
         match (self.is_shared, self.role.serves_sql()) {
-            (true, _) => Occasion::Shared { now: machine_time().0, is_new_file_edited },
+            (true, _) => Occasion::Shared { now, saved_at, is_new_file_edited },
             (false, true) => Occasion::Separate(Rank::Kept),
             // The file of a node without clients has protected nobody, and may be of any age.
             (false, false) => Occasion::Separate(Rank::Found),
@@ -142,7 +167,19 @@ impl State {
     }
 
     pub fn rules(&self) -> HbaRules {
-        rules_of(&self.own_rules, &self.copy.record)
+        let mut rules = rules_of(&self.own_rules, &self.copy.record);
+        for text in self.limits() {
+            let limit = HbaRules::new(parse(&format!("{}{text}", self.own_rules)));
+            rules.limit_to(limit.unwrap_or_else(|_| rules_without_text(&self.own_rules)));
+        }
+        rules
+    }
+
+    /// The other rules that must admit a client too. A new node cannot tell which of the kept texts
+    /// is meant for it.
+    fn limits(&self) -> impl Iterator<Item = &String> {
+        let is_new = !self.copy.is_upgraded && self.role.serves_sql();
+        is_new.then_some(&self.copy.record.other_kept_rules).into_iter().flatten()
     }
 
     pub fn is_enforced(&self) -> bool {
@@ -171,6 +208,15 @@ impl State {
         {
             // This node has asked every client for a password, and nobody has decided otherwise.
             self.copy.record.set(RULES_FILE, &format!("{}\n", HbaRules::DEFAULT), Rank::Kept);
+        }
+        if let Some(own) = self.copy.record.files.get_mut(RULES_FILE)
+            && own.rank == Rank::Found
+            && (stored.kept(RULES_FILE) == Some(own.text.as_str())
+                || stored.other_kept_rules.contains(&own.text))
+        {
+            // A new node that was given the file of an upgraded one takes that node's place.
+            own.rank = Rank::Kept;
+            self.copy.is_upgraded = true;
         }
         self.copy.record.follow(&stored);
         self.stored = Some((stored, followed));
@@ -201,6 +247,7 @@ impl State {
             sharing: Sharing { is_shared: self.is_shared, has_stored_rules },
             has_news: followed.may_store && own != stored && successor(stored, own).is_some(),
             has_own_rules,
+            is_limited: self.limits().next().is_some(),
             is_witness: self.role == Role::Witness,
             differences,
         }
@@ -232,6 +279,9 @@ impl Standing {
         let own_rules = self.has_own_rules.then(|| {
             "The first rule of pg_hba.conf lets anybody on this machine log in as admin. Remove it, and reload.".to_owned()
         });
-        differences.chain(own_rules).collect()
+        let limits = self.is_limited.then(|| {
+            "The nodes had different rules before the upgrade, so this new node admits only the clients that all of them admit. Edit pg_hba.conf on one node to suit all nodes, and reload that node.".to_owned()
+        });
+        differences.chain(own_rules).chain(limits).collect()
     }
 }

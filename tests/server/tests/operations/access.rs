@@ -55,6 +55,16 @@ impl Site {
         self.0.path().join(name)
     }
 
+    /// Makes a copy of the CA that no node watches.
+    fn offline_authority(&self) -> PathBuf {
+        let offline = self.path("offline");
+        fs::create_dir(&offline).expect("created");
+        for name in ["ca.crt", "ca.key"] {
+            fs::copy(self.path("ca").join(name), offline.join(name)).expect("copied");
+        }
+        offline
+    }
+
     fn options(&self) -> Options {
         let (ca, password) = (self.path("ca"), self.path("password"));
         Options::secure().with(&["--ca-dir", text(&ca), "--admin-password-file", text(&password)])
@@ -140,11 +150,7 @@ impl Clients {
 
 /// Puts the rules, a map, a key set and a revocation list into the directory of `first` alone.
 async fn harden(site: &Site, first: &Server) -> Clients {
-    let (offline, data) = (site.path("offline"), first.data_directory());
-    fs::create_dir(&offline).expect("created");
-    for name in ["ca.crt", "ca.key"] {
-        fs::copy(site.path("ca").join(name), offline.join(name)).expect("copied");
-    }
+    let (offline, data) = (site.offline_authority(), first.data_directory());
     let [ann, bob] = ["ann", "bob"].map(|name| {
         cert(&offline, &["create-client", name]);
         Tls::presenting(first, &offline.join(format!("client-{name}")))
@@ -306,8 +312,47 @@ async fn finalizing_an_upgrade_leaves_no_node_less_protected() {
     until_intern_is(REJECTED, &strict).await;
     assert_ne!(log_in(&plain, "intern", "wrong").await, ADMITTED);
 
+    // A new node admits only what all admit, unless it has the file of one of them.
+    let new = site.join(&open, &["--role", "gateway"]);
+    until_warned("admits only the clients that all", &new);
+    assert_eq!(log_in(&new, "intern", "p").await, REJECTED);
+    assert_eq!(log_in(&new, "admin", "wrong").await, "28P01");
+    assert_eq!(log_in(&new, "admin", "secret").await, ADMITTED);
+    let file = site.path("open.conf");
+    fs::copy(rules_file(&open), &file).expect("copied");
+    let like_open = site.join(&open, &["--role", "gateway", "--hba-file", text(&file)]);
+    assert_eq!(log_in(&like_open, "intern", "wrong").await, ADMITTED);
+
     assert_eq!(set_rules(&strict, &format!("# for all\n{NO_INTERN}")).await, "t");
-    for node in [&open, &plain] {
+    for node in [&open, &plain, &like_open] {
         until_intern_is(REJECTED, node).await;
     }
+    assert_eq!(set_rules(&strict, PASSWORDS).await, "t");
+    until_intern_is(ADMITTED, &new).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
+    let site = Site::new();
+    let first = site.first_node(&[]).await;
+    assert_eq!(set_rules(&first, PASSWORDS).await, "t");
+    let mut second = site.join(&first, &["--role", "gateway"]);
+    second.kill();
+    fs::write(rules_file(&second), format!("# while down\n{PASSWORDS}")).expect("written");
+    // A login lets the file system's clock advance.
+    assert_eq!(log_in(&first, "intern", "p").await, ADMITTED);
+    assert_eq!(set_rules(&first, NO_INTERN).await, "t");
+    second.restart();
+    assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
+    until_file_is(NO_INTERN, &second);
+
+    let forgotten = format!("# not loaded\n{PASSWORDS}");
+    fs::write(rules_file(&second), &forgotten).expect("written");
+    assert_eq!(log_in(&first, "intern", "p").await, REJECTED);
+    assert_eq!(set_rules(&first, &format!("# later\n{NO_INTERN}")).await, "t");
+    assert_eq!(reload(&second).await, "f");
+    until_warned("was saved before the cluster's version", &second);
+    assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
+    assert_eq!(set_rules(&second, &forgotten).await, "t");
+    until_intern_is(ADMITTED, &first).await;
 }
