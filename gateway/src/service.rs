@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use self::login::{Unconfirmed, establish_session};
+use self::login::{Unconfirmed, establish_session, is_revoked};
 use crate::admission::{Admission, SessionSlot, UnauthenticatedSlot};
 use crate::config::{GatewayConfig, TlsIdentity};
 use crate::error::GatewayError;
@@ -73,6 +73,8 @@ struct AccessConfig {
 struct Shared {
     config: GatewayConfig,
     access: ArcSwap<AccessConfig>,
+    /// Signals each reload, which may have revoked certificates.
+    reloads: watch::Sender<()>,
     route: Arc<dyn Route>,
     directory: Arc<dyn Directory>,
     registry: Arc<CancelRegistry>,
@@ -131,6 +133,7 @@ impl Gateway {
                 rules: config.rules.clone(),
                 loaded_at: now_micros(),
             }),
+            reloads: watch::Sender::new(()),
             admission: Arc::new(Admission::new(&config)),
             mock_secret: config.mock_secret.unwrap_or_else(rand::random),
             next_process_id: AtomicI32::new(rand::random_range(1..1_000_000)),
@@ -147,14 +150,15 @@ impl Gateway {
         Ok(Arc::new(Gateway { shared, acceptors: Mutex::new(acceptors) }))
     }
 
-    /// Replaces the certificate and the rules for new connections. Existing connections are
-    /// unaffected.
+    /// Replaces the certificate and the rules for new connections. Existing sessions continue,
+    /// unless their client certificate is now revoked.
     pub fn reload(&self, identity: &TlsIdentity, rules: HbaRules) {
         self.shared.access.store(Arc::new(AccessConfig {
             tls: Some(tls_context(identity)),
             rules,
             loaded_at: now_micros(),
         }));
+        self.shared.reloads.send_replace(());
     }
 
     /// The number of authenticated sessions.
@@ -325,6 +329,7 @@ async fn handle_connection(
             }
             let (login, handle) =
                 (admitted.session.unconfirmed.take(), admitted.session.handle.clone());
+            let chain = std::mem::take(&mut admitted.session.chain);
             let confirm = async {
                 if let Some(login) = login {
                     login.confirm(&shared, &handle).await;
@@ -334,6 +339,7 @@ async fn handle_connection(
             tokio::select! {
                 () = confirm => {}
                 () = expire(&record, &handle) => {}
+                () = end_if_revoked(&shared, &chain, &handle) => {}
                 () = serve_session(&shared, admitted) => {}
                 _ = phase.wait_for(|phase| *phase == Phase::Closed) => {}
             }
@@ -357,12 +363,27 @@ async fn expire(record: &LoginRecord, handle: &SessionHandle) {
     std::future::pending().await
 }
 
+/// Terminates the session once a certificate of its client's chain is revoked. Never resolves.
+async fn end_if_revoked(shared: &Shared, chain: &[Vec<u8>], handle: &SessionHandle) {
+    if !chain.is_empty() {
+        let mut reloads = shared.reloads.subscribe();
+        while !is_revoked(shared, chain) {
+            Box::pin(reloads.changed()).await.expect("the gateway has the sender");
+        }
+        tracing::info!(pid = handle.process_id, "ending a session whose certificate is revoked");
+        handle.stop(StopReason::Terminate);
+    }
+    std::future::pending().await
+}
+
 /// A session's entry in the cancel registry, and its place in the count against the connection
 /// limits. Dropping this value releases both.
 struct RegisteredSession {
     handle: SessionHandle,
     registry: Arc<CancelRegistry>,
     unconfirmed: Option<Box<Unconfirmed>>,
+    /// The certificates that the client has sent, in DER.
+    chain: Vec<Vec<u8>>,
     _slot: SessionSlot,
 }
 

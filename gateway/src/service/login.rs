@@ -20,7 +20,7 @@ use super::{
 };
 use crate::admission::SessionSlot;
 use crate::error::{ConnectionError, fatal};
-use crate::hba::{AuthMethod, LoginAttempt};
+use crate::hba::{AuthMethod, ClientCertificate, LoginAttempt};
 use crate::login_record::LoginRecord;
 use crate::negotiation::{ClientRequest, PendingConnection};
 use crate::startup::Startup;
@@ -39,7 +39,6 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(super) struct Unconfirmed {
     login: Login,
     access: Arc<AccessConfig>,
-    chain: Vec<Vec<u8>>,
 }
 
 impl Unconfirmed {
@@ -49,13 +48,13 @@ impl Unconfirmed {
         self.login.confirm(&*shared.directory, session).await;
         let has_same_rules =
             shared.access.load().rules.canonical() == self.access.rules.canonical();
-        if !has_same_rules || is_revoked(shared, &self.chain) {
+        if !has_same_rules {
             session.stop(StopReason::Terminate);
         }
     }
 }
 
-fn is_revoked(shared: &Shared, chain: &[Vec<u8>]) -> bool {
+pub(super) fn is_revoked(shared: &Shared, chain: &[Vec<u8>]) -> bool {
     let is_revoked = shared.config.is_revoked.as_ref();
     is_revoked.is_some_and(|is_revoked| chain.iter().any(|der| is_revoked(der)))
 }
@@ -173,10 +172,11 @@ async fn negotiate_and_log_in(
     }
     match log_in(shared, &access, peer, info, &startup, output, record).await {
         Ok((state, mut session, role)) => {
+            session.chain = chain;
             if !is_current {
                 let (user, database) = (state.session_user.clone(), state.database.clone());
                 let login = Login { user, database, role };
-                session.unconfirmed = Some(Box::new(Unconfirmed { login, access, chain }));
+                session.unconfirmed = Some(Box::new(Unconfirmed { login, access }));
             }
             Ok(Some((state, session)))
         }
@@ -274,6 +274,10 @@ async fn authenticate(
     let (method, rule) = authentication::check_rules(rules, attempt, encryption)?;
     let needs_password = match origin {
         Origin::Client | Origin::Proxy => method == AuthMethod::Scram,
+        // A certificate in the role's name proves who the client is, wherever it comes from.
+        Origin::UnknownClient if rule.client_certificate == ClientCertificate::VerifyFull => {
+            method == AuthMethod::Scram
+        }
         Origin::UnknownClient => matches!(method, AuthMethod::Scram | AuthMethod::Trust),
         Origin::InProcess => true,
     };
@@ -390,7 +394,13 @@ fn register(shared: &Shared, slot: SessionSlot, minor: u16) -> Result<Registered
         let process_id = ids.start + next.rem_euclid(ids.end - ids.start);
         if let Some(handle) = shared.registry.register(process_id, CancelKey(key.clone())) {
             let registry = Arc::clone(&shared.registry);
-            return Ok(RegisteredSession { handle, registry, unconfirmed: None, _slot: slot });
+            return Ok(RegisteredSession {
+                handle,
+                registry,
+                unconfirmed: None,
+                chain: Vec::new(),
+                _slot: slot,
+            });
         }
     }
     Err(fatal(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))

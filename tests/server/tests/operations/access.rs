@@ -8,12 +8,14 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
-use tests::connect::{Tls, connect, connect_through, rows, sqlstate};
+use tests::connect::{Tls, config, connect, connect_through, rows, sqlstate};
 use tests::server::{is_ready, program};
 use tests::upgrades::Detached;
 use tests::wait::{poll, poll_async};
 use tests::{Options, Server, command, forming, global};
-use tokio_postgres::Config;
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_postgres::{Client, Config};
 
 use crate::LIMIT;
 
@@ -355,4 +357,52 @@ async fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
     assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
     assert_eq!(set_rules(&second, &forgotten).await, "t");
     until_intern_is(ADMITTED, &first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_ends_the_sessions_of_its_certificate_on_every_node() {
+    let site = Site::new();
+    let first = site.first_node(&[]).await;
+    let second = site.join(&first, &["--role", "gateway"]);
+    let offline = site.offline_authority();
+    let rules = format!("hostssl all ann,bob all cert\n{PASSWORDS}");
+    assert_eq!(set_rules(&first, &rules).await, "t");
+    until_file_is(&rules, &second);
+    let mut sessions = Vec::new();
+    for name in ["ann", "bob"] {
+        cert(&offline, &["create-client", name]);
+        for node in [&first, &second] {
+            let tls = Tls::presenting(node, &offline.join(format!("client-{name}")));
+            sessions.push(connect_through(tls, config(node).user(name)).await.expect("admitted"));
+        }
+    }
+    sessions[3].batch_execute("begin").await.expect("begun");
+    cert(&offline, &["revoke-client", "bob"]);
+    fs::copy(offline.join("ca.crl"), first.data_directory().join("certs/ca.crl")).expect("copied");
+    let (of_ann, of_bob) = sessions.split_at(2);
+    let are_ended = async || of_bob.iter().all(Client::is_closed).then_some(());
+    assert!(poll_async(LIMIT, are_ended).await.is_some());
+    for session in of_ann {
+        assert_eq!(rows(session, "select current_user").await, ["ann"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_client_of_a_proxy_needs_no_password_with_a_certificate_in_its_name() {
+    let site = Site::new();
+    let node = site.first_node(&[]).await;
+    cert(&site.path("ca"), &["create-client", "ann"]);
+    let ann = Tls::presenting(&node, &site.path("ca/client-ann"));
+    for (check, expected) in [("verify-full", ADMITTED), ("verify-ca", "28P01")] {
+        let rules = format!("hostssl all ann all trust clientcert={check}\n{PASSWORDS}");
+        assert_eq!(set_rules(&node, &rules).await, "t");
+        let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = proxy.local_addr().expect("bound");
+        let mut upstream = TcpStream::connect(node.sql_address()).await.expect("connected");
+        tokio::spawn(async move {
+            upstream.write_all(b"PROXY UNKNOWN\r\n").await?;
+            copy_bidirectional(&mut proxy.accept().await?.0, &mut upstream).await
+        });
+        assert_eq!(attempt(address, &ann, "ann", "wrong").await, expected, "{check}");
+    }
 }
