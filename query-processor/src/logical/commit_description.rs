@@ -14,6 +14,7 @@ mod ddl;
 mod dependencies;
 mod history;
 mod large_values;
+mod names;
 mod old_rows;
 mod printer;
 mod rows;
@@ -42,10 +43,10 @@ use uuid::Uuid;
 
 use self::history::{Catalogs, History, Redefinition};
 use self::old_rows::OldRows;
-use self::printer::{Printer, literal};
+use self::printer::Printer;
 use self::rows::RowChange;
 pub use self::script::{FOOTER as SCRIPT_FOOTER, HEADER as SCRIPT_HEADER};
-use self::script::{Replay, Script, fail_if};
+use self::script::{Replay, Script};
 use self::spool::{Extent, Spool};
 use crate::errors;
 use crate::execution::large_objects::store::LARGE_OBJECT_TABLE;
@@ -362,15 +363,8 @@ impl Commits {
             plan.stops.is_empty() && plan.before_rows.is_empty() && plan.after_rows.is_empty();
         changes.iter().for_each(|change| replay.dependencies().redefine(change, !is_empty));
         plan.stops.iter().try_for_each(|reason| replay.stop(&old, reason))?;
-        for role in plan.roles.iter().filter_map(|role| new.catalog.role(*role)) {
-            // A role of the same name that the new primary has created is somebody else.
-            if !replay.dependencies().was_created(role.oid) {
-                let name = new.role(role.oid);
-                let differs =
-                    format!("to_regrole({})::oid IS DISTINCT FROM '{}'", literal(&name), role.oid);
-                let reason = format!("role {name} was dropped or renamed");
-                replay.statements(&old, &fail_if(&differs, &reason))?;
-            }
+        if !is_empty {
+            names::check(&old, &new, changes, &plan.roles, replay)?;
         }
         if !plan.before_rows.is_empty() {
             replay.statements(&old, &plan.before_rows)?;

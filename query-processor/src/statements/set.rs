@@ -13,6 +13,7 @@ use crate::execution::identity;
 use crate::execution::prepared::text_column;
 use crate::execution::session_cell::SessionCell;
 use crate::execution::transaction_modes::note_requested_isolation;
+use crate::logical::replay::refuse_unguarded_script;
 use crate::session::Session;
 use crate::settings::{MODES, Settings, find, is_never_reset, table};
 use crate::statements::transaction_control::{apply_modes, isolation_level};
@@ -96,6 +97,9 @@ pub fn set_variable(session: &mut Session, set: &ast::SetVariable) -> SqlResult<
                 let value = session.cell.with_settings(|settings| settings.completed(name, &value));
                 Settings::check(name, &value, acts_as_superuser(session))
             })?;
+            if local && canonical == "quorate.run_as_owner" && value == "on" {
+                session.cell.with_settings(refuse_unguarded_script)?;
+            }
             let local = local || MODES.contains(&canonical.as_str());
             note_requested_isolation(&session.cell, &canonical, &value);
             session.cell.set_within_limits(&canonical, value, local)?;

@@ -6,7 +6,9 @@
 //!
 //! A transaction calls the functions of [`replay`](crate::logical::replay), which make it fail if
 //! it would replace newer writes. psql then names it, and continues with the next. Statements end
-//! with `\;`, so psql sends them together, and its variable `ERROR` covers them all.
+//! with `\;`, so psql sends them together, and its variable `ERROR` covers them all. Both psql and
+//! the server thus split them before a SET LOCAL has run, so each connection first turns on
+//! `standard_conforming_strings`. Otherwise a constant could end early, and psql run its rest.
 //!
 //! A superuser runs the script, so it must not run the code of other roles with its privileges. Its
 //! search path has no user schema, and `quorate.run_as_owner` covers the code in definitions.
@@ -33,6 +35,7 @@ pub const HEADER: &str = r"-- Transactions lost in a failover. Review them, then
 \set SHOW_ALL_RESULTS off
 \set REPLAY_FAILED off
 SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on;
 SET search_path = pg_catalog, pg_temp;
 DO 'BEGIN IF NOT EXISTS (SELECT FROM pg_proc WHERE proname = ''replay_begin'') THEN RAISE EXCEPTION ''cannot replay: upgrade the new primary to release 0.7.0 or later, and finalize it''; END IF; END';
 ";
@@ -53,10 +56,12 @@ const SEND: &str = r";
 ";
 /// The settings for each replayed transaction. They include the settings under which the script's
 /// values were printed, because the replay must parse and compare those values in the same way.
-const SETTINGS: &str = "SET LOCAL session_replication_role = replica\\; SET LOCAL standard_conforming_strings = on\\; \
+/// `quorate.run_as_owner` is the first, because only unguarded scripts set it last.
+const SETTINGS: &str = "SET LOCAL quorate.run_as_owner = on\\; SET LOCAL session_replication_role = replica\\; \
     SET LOCAL DateStyle = 'ISO, MDY'\\; SET LOCAL IntervalStyle = postgres\\; SET LOCAL TimeZone = 'UTC'\\; \
-    SET LOCAL extra_float_digits = 1\\; SET LOCAL bytea_output = hex\\; SET LOCAL check_function_bodies = off\\; \
-    SET LOCAL search_path = pg_catalog, pg_temp\\; SET LOCAL quorate.run_as_owner = on";
+    SET LOCAL extra_float_digits = 1\\; SET LOCAL bytea_output = hex\\; SET LOCAL lc_monetary = 'C'\\; \
+    SET LOCAL array_nulls = on\\; SET LOCAL xmloption = content\\; SET LOCAL transform_null_equals = off\\; \
+    SET LOCAL check_function_bodies = off\\; SET LOCAL search_path = pg_catalog, pg_temp";
 /// The maximum number of rows, and of bytes, in one statement of the replay script.
 const STATEMENT_ROWS: usize = 500;
 const STATEMENT_BYTES: usize = 1 << 20;
@@ -305,6 +310,7 @@ SELECT EXISTS (SELECT FROM pg_database WHERE datname = {name} AND datallowconn) 
 \if :REPLAY_DUE
 \connect -reuse-previous=on {target}
 SET client_encoding = 'UTF8';
+SET standard_conforming_strings = on;
 SET search_path = pg_catalog, pg_temp;
 \endif
 "#
@@ -345,7 +351,10 @@ SELECT sys.replay_begin({arguments}, {database})\;
             self.script.dependencies.change_table(relation);
             let storage = self.script.dependencies.storage_at_fork(relation).map_or(0, |id| id.0);
             let (name, columns) = (literal(&table), literal(&column_list(relation)));
-            self.write(format!("SELECT sys.replay_table({name}, '{storage}', {columns}){END}"))?;
+            let last_column = relation.columns.last().map_or(0, |column| column.number);
+            self.write(format!(
+                "SELECT sys.replay_table({name}, '{storage}', {columns}, {last_column}){END}"
+            ))?;
         }
         Ok(table)
     }

@@ -211,14 +211,18 @@ impl Guard<'_> {
                     if !is_delta {
                         return self.conflict(table, key);
                     }
-                    // The row stays a newer one, so it gets no mark.
+                    // The row stays a newer one, even if the delta restores the marked values.
+                    Mark::remove(self.transaction, key)?;
                     not_deleted.push(key.clone());
                     continue;
                 }
                 None if new.is_some() => not_deleted.push(key.clone()),
                 Some(_) | None => {}
             }
-            if let Some(new) = new {
+            if is_delta && self.marks.len() >= MARKED_ROWS_MAX {
+                // A client's delta could restore the values that are marked now.
+                Mark::remove(self.transaction, key)?;
+            } else if let Some(new) = new {
                 let stamped = if is_delta { old.as_ref().unwrap_or(new) } else { new };
                 self.mark_row(table, key, new, stamped)?;
             }

@@ -5,10 +5,10 @@
 //! SELECT sys.replay_is_due(fork, commit);        -- refuses any cluster but the new primary
 //! BEGIN ISOLATION LEVEL REPEATABLE READ;
 //! SELECT sys.replay_begin(fork, commit, database);
-//! SELECT sys.replay_table('orders', id, columns);  -- it is still the table that the commit wrote
-//! SELECT sys.replay_not_deleted('orders', keys);   -- for deletes, which may find no row
+//! SELECT sys.replay_table('orders', …);          -- it is still the table that the commit wrote
+//! SELECT sys.replay_not_deleted('orders', keys); -- for deletes, which may find no row
 //! DELETE …; INSERT …;
-//! SELECT sys.replay_finish(earlier_commits);       -- the guard
+//! SELECT sys.replay_finish(earlier_commits);     -- the guard
 //! COMMIT;
 //! ```
 //!
@@ -50,6 +50,7 @@ use crate::execution::expressions::describe_key;
 use crate::execution::locking::collection;
 use crate::execution::sequences::advance_sequence;
 use crate::logical::slots::lineage;
+use crate::settings::Settings;
 use crate::transaction::read_only_error;
 use crate::transaction::state::Replayed;
 use crate::wire::values::write_text;
@@ -65,7 +66,7 @@ pub fn call(
     name: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    use Datum::{Array, Bool, Int8, Oid, Text, Uuid};
+    use Datum::{Array, Bool, Int4, Int8, Oid, Text, Uuid};
     check_allowed(environment)?;
     collection::stop(environment)?;
     match (name, arguments) {
@@ -77,8 +78,8 @@ pub fn call(
         ("replay_begin", [Int8(fork), Uuid(commit), Text(database)]) => {
             begin(environment, *fork, TransactionId(*commit), database)
         }
-        ("replay_table", [Oid(table), Oid(at_fork), Text(columns)]) => {
-            check_table(environment, *table, TableId(*at_fork), columns)
+        ("replay_table", [Oid(table), Oid(at_fork), Text(columns), Int4(last_column)]) => {
+            check_table(environment, *table, TableId(*at_fork), columns, *last_column)
         }
         ("replay_not_deleted", [Oid(table)]) => check_not_deleted(environment, *table, None),
         ("replay_not_deleted", [Oid(table), Array(keys)]) => {
@@ -95,6 +96,30 @@ pub fn call(
         _ => Err(invalid(format!("invalid arguments of {name}"))),
     }?;
     Ok(Datum::text(""))
+}
+
+/// Refuses the script of release 0.6.0 or earlier, which overwrites newer rows. Each of its
+/// transactions makes these settings, and then runs `SET LOCAL quorate.run_as_owner = on`. Call
+/// this before that statement takes effect.
+pub fn refuse_unguarded_script(settings: &Settings) -> SqlResult<()> {
+    const OF_SCRIPT: [(&str, &str); 9] = [
+        ("session_replication_role", "replica"),
+        ("DateStyle", "ISO, MDY"),
+        ("IntervalStyle", "postgres"),
+        ("TimeZone", "UTC"),
+        ("extra_float_digits", "1"),
+        ("bytea_output", "hex"),
+        ("check_function_bodies", "off"),
+        ("search_path", "pg_catalog, pg_temp"),
+        ("quorate.run_as_owner", "off"),
+    ];
+    if !OF_SCRIPT.iter().all(|(name, value)| settings.get(name) == Some(*value)) {
+        return Ok(());
+    }
+    Err(refused("a script of release 0.6.0 or earlier would replace newer writes").hint(
+        "Redo its transactions from the JSON file. To overwrite newer writes, run psql with \
+         PGOPTIONS='-c quorate.run_as_owner=on'.",
+    ))
 }
 
 /// The names of a table's columns, as `sys.replay_table` takes them.
@@ -198,12 +223,14 @@ fn find_table(environment: &StatementEnvironment, oid: Oid) -> SqlResult<&Arc<Re
 }
 
 /// Fails unless the table has the storage that it had at the fork, or one that the replay created.
-/// It must also have `columns`, or the replay would reset the values of the others.
+/// It must also have `columns`, or the replay would reset the values of the others. A column with a
+/// number above `last_column` is a newer one that has taken the name of a dropped one.
 fn check_table(
     environment: &StatementEnvironment,
     oid: Oid,
     at_fork: TableId,
     columns: &str,
+    last_column: i32,
 ) -> SqlResult<()> {
     let replayed = replayed(environment)?;
     let table = find_table(environment, oid)?;
@@ -219,9 +246,15 @@ fn check_table(
             "table {name} was truncated, rewritten or replaced after the failover"
         )));
     }
-    match column_list(table) == columns {
-        true => Ok(()),
-        false => Err(refused(&format!("table {name} has other columns than ({columns})"))),
+    if column_list(table) != columns {
+        return Err(refused(&format!("table {name} has other columns than ({columns})")));
+    }
+    match table.live_columns().find(|column| i32::from(column.number) > last_column) {
+        Some(newer) => {
+            let column = quote_identifier(&newer.name);
+            Err(refused(&format!("column {column} of {name} was replaced after the failover")))
+        }
+        None => Ok(()),
     }
 }
 

@@ -32,6 +32,10 @@ fn hash(parts: &[&[u8]]) -> [u8; 8] {
     *hasher.finalize().first_chunk().expect("a digest has 16 bytes")
 }
 
+fn mark_key(written_key: &[u8]) -> Bytes {
+    key(MARK, &hash(&[written_key]))
+}
+
 /// The key that stands for all rows of `table`, and is the prefix of the keys of its buckets.
 pub fn table_deletion_key(table: TableId) -> Bytes {
     key(DELETION, &table.0.to_be_bytes())
@@ -86,7 +90,7 @@ pub struct Mark {
 
 impl Mark {
     pub fn new(failover: Failover, written_key: &[u8], value: &[u8]) -> Mark {
-        Mark { key: key(MARK, &hash(&[written_key])), value: hash(&[&failover.encode(), value]) }
+        Mark { key: mark_key(written_key), value: hash(&[&failover.encode(), value]) }
     }
 
     /// Says that a replay created the storage of a table.
@@ -96,6 +100,15 @@ impl Mark {
 
     pub fn exists(&self, transaction: &Transaction) -> SqlResult<bool> {
         Ok(transaction.get(&self.key)?.is_some_and(|stored| stored[..] == self.value))
+    }
+
+    /// Removes the mark of `written_key`, if it has one.
+    pub fn remove(transaction: &Transaction, written_key: &[u8]) -> SqlResult<()> {
+        let key = mark_key(written_key);
+        match transaction.get(&key)? {
+            Some(_) => transaction.write(Write { key, value: None, class: None }),
+            None => Ok(()),
+        }
     }
 
     /// The marked key is written too, so the mark needs no conflict check of its own.

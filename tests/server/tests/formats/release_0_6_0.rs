@@ -2,7 +2,7 @@
 //! of earlier releases that it had begun to upgrade.
 
 use tests::command::{assert_intact, check};
-use tests::connect::{Tls, config, connect_as, connect_through, rows, sqlstate};
+use tests::connect::{Tls, config, connect, connect_as, connect_through, failure, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};
 use tests::server::metric;
 use tests::wait::{poll, poll_async};
@@ -111,6 +111,17 @@ async fn former_primary_of_0_6_0_follows_the_new_one_and_keeps_its_export_of_los
     let export = former.data_directory().join("lost-transactions/epoch-1.jsonl");
     let export = std::fs::read_to_string(export).expect("the export is kept");
     assert!(export.contains("lost insert"), "{export}");
+
+    // That release's script has no guard, so it runs only if the operator insists.
+    let script = former.data_directory().join("lost-transactions/epoch-1.sql");
+    let script = std::fs::read_to_string(script).expect("the script is kept");
+    let script = &script[script.find("BEGIN;").expect("a transaction")..];
+    let replayed = "select count(*) from spread where name in ('lost insert', 'lost update')";
+    assert_eq!(failure(&connect(new).await, script).await, "55000");
+    assert_eq!(sql(new, replayed).await, ["0"]);
+    let insisting = connect_as(new, config(new).options("-c quorate.run_as_owner=on")).await;
+    rows(&insisting.expect("connected"), script).await;
+    assert_eq!(sql(new, replayed).await, ["2"]);
 }
 
 #[tokio::test]

@@ -285,6 +285,11 @@ const CASES: &[Case] = &[
     case(&[("insert into t values (3, 3)", REPLACED)], "drop table t; create table t (id int, v int)", ""),
     case(&[("drop table t", REDEFINED)], "drop table t; create table t (id int, v int)", ""),
     case(&[("update t set v = 10", "has other columns")], "alter table t add w int default 7; alter table t alter w set default 8", "1|1|7 2|2|7"),
+    case(&[("update t set v = 10", "column v of")], "alter table t drop v; alter table t add v int default 7", "1|7 2|7"),
+    case(&[("alter table t add x int, add w int; alter table t drop x", APPLIED), ("update t set w = 3", APPLIED)], "", "1|1|3 2|2|3"),
+    Case { setup: "create schema live; create schema stage; create table live.r (v int); create table stage.r as select 5", query: "table live.r", ..case(&[
+        ("truncate live.r", "schema live was dropped or renamed"),
+    ], "alter schema live rename to retired; alter schema stage rename to live", "5") },
     case(&[("create table u (v int)", "already exists"), ("insert into u values (1)", REPLACED)], "create table u (v int)", "1|1 2|2"),
     case(&[("create index on t (v)", APPLIED), ("alter table t add w int", APPLIED), ("alter table t rename w to x", APPLIED)], "update t set v = 5 where id = 1", "1|5| 2|2|"),
 
@@ -411,4 +416,53 @@ async fn replay_sets_aside_each_kind_of_conflict_until_the_operator_resolves_it(
     assert!(refusal(&old).await.contains("during recovery"));
     global::switchover(&old);
     assert!(refusal(&old).await.contains("another cluster took over"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replay_keeps_a_clients_increment_that_a_lost_one_cancels() {
+    let setup = "create table n (id int primary key, note text, hits bigint with (merge = delta));
+                 insert into n values (1, 'first', 0)";
+    let mut clusters = Clusters::start(Timing::Prompt, &[setup.to_owned()]).await;
+    for change in ["hits = hits + 1", "hits = hits - 1", "note = 'lost'"] {
+        run(&clusters.old, &format!("update n set {change}")).await;
+    }
+    let (script, _) = clusters.fail_over().await;
+
+    let client = "\nCOMMIT;\n\\! update n set hits = hits + 1\n";
+    let output = psql::run(&clusters.new, &script.replacen("\nCOMMIT;\n", client, 1)).await;
+    assert!(matches!(&output.lines[..], [line] if line.contains(WRITTEN)), "{output:#?}");
+    assert_eq!(rows(&connect(&clusters.new).await, "table n").await, ["1|first|1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replay_ignores_the_settings_of_a_database_and_notices_a_swap_of_databases() {
+    const DEFAULTS: [(&str, &str); 3] =
+        [("standard_conforming_strings", "off"), ("array_nulls", "off"), ("xmloption", "document")];
+    let setup = ["live", "stage", "odd"].map(|name| format!("create database {name}"));
+    let Clusters { mut old, mut new, .. } = Clusters::start(Timing::Prompt, &setup).await;
+    new.restart();
+    for name in ["live", "stage"] {
+        rows(&psql::connect_to(&old, name).await, &format!("create table t as select '{name}'"))
+            .await;
+    }
+    catch_up(&old, &new).await;
+    new.kill();
+    rows(&psql::connect_to(&old, "live").await, "drop table t").await;
+    let lost = r"create table t (a text[], x xml, path text default 'C:\new\');
+                 insert into t values ('{NULL}', 'a<b/>')";
+    rows(&psql::connect_to(&old, "odd").await, lost).await;
+    let (script, _) = global::export(&mut old, &mut new);
+
+    run(&new, "alter database live rename to retired").await;
+    run(&new, "alter database stage rename to live").await;
+    for (name, value) in DEFAULTS {
+        run(&new, &format!("alter database odd set {name} = {value}")).await;
+    }
+    let output = psql::run(&new, &script).await;
+    let reason = "database live was dropped or renamed";
+    assert!(matches!(&output.lines[..], [line] if line.contains(reason)), "{output:#?}");
+    assert_eq!(rows(&psql::connect_to(&new, "live").await, "table t").await, ["stage"]);
+    let query = "insert into t default values; select a[1] is null, x, path from t order by a";
+    let found = rows(&psql::connect_to(&new, "odd").await, query).await;
+    assert_eq!(found, [r"t|a<b/>|C:\new\", r"t||C:\new\"]);
 }
