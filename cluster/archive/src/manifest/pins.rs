@@ -113,11 +113,18 @@ pub fn reconcile(
     let wanted: BTreeMap<String, &String> =
         lasting(manifest).map(|(name, pin)| (object_name(name, pin), name)).collect();
     let damaged = find_damage(objects, listed)?;
-    let (kept, unwanted): (Vec<String>, Vec<String>) = listed.iter().cloned().partition(|object| {
-        wanted.contains_key(object) && !damaged.iter().any(|(other, _)| other == object)
-    });
-    if !unwanted.is_empty() {
-        objects.store().delete(unwanted)?;
+    let is_intact = |object: &String| !damaged.iter().any(|(other, _)| other == object);
+    let (kept, unwanted): (Vec<String>, Vec<String>) =
+        listed.iter().cloned().partition(|object| wanted.contains_key(object) && is_intact(object));
+    let repairs = !unwanted.iter().all(is_intact);
+    if !unwanted.is_empty()
+        && let Err(error) = objects.store().delete(unwanted)
+    {
+        if repairs {
+            return Err(error);
+        }
+        // A store can refuse deletions for weeks. That must not stop the checks for damage.
+        tracing::warn!(%error, "could not delete the copies of deleted pins");
     }
     for (_, name) in wanted.iter().filter(|(object, _)| !kept.contains(object)) {
         write(objects, manifest, name, end)?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archiver, ClusterShape, Error, ExpiryClock, OnGap, Scrubber, Summary};
+use archive::{Archiver, ClusterShape, Error, ExpiryClock, OnGap, PinKind, Scrubber, Summary};
 use protocol::{ClusterVersion, Timestamp};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -75,6 +75,20 @@ fn refused_deletions_are_reported_and_delay_no_other_maintenance() {
     settle(&archiver, DAY).expect("settles");
     assert_eq!(archiver.deletion_error(), None);
     assert!(store.bytes("layers") < with_orphans);
+}
+
+#[test]
+fn scrubber_finishes_its_round_if_the_store_keeps_the_copy_of_a_deleted_pin() {
+    let (_database, store, archiver) = settled(ClusterVersion::V3);
+    let archive = archiver.archive();
+    archive.pin("monday", PinKind::Snapshot, tip(&archiver)).expect("pinned");
+    *store.refuses_deletes.lock() = true;
+    archive.unpin("monday").expect("deleted");
+    Scrubber::default().run(archive).expect("checks");
+    assert!(store.bytes("pins") > 0);
+    *store.refuses_deletes.lock() = false;
+    Scrubber::default().run(archive).expect("checks");
+    assert_eq!(store.bytes("pins"), 0);
 }
 
 #[test]
