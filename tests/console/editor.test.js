@@ -166,7 +166,7 @@ test("a restart of the node says what has become of a transaction and of a run",
   await user.submit("INSERT INTO t VALUES (1)");
   await node.kill();
   node = await startInsecureNode(folder, new URL(node.url).port);
-  await witness.see("its transaction in postgres was rolled back");
+  await witness.see("its transaction in postgres was rolled back, unless you had committed it in a duplicate");
   await user.see("Your last run may or may not have committed");
   await user.photograph("restart");
 });

@@ -177,7 +177,9 @@ function reportElements(report, run, refusal) {
 function endedSignIn({ pending, transaction }) {
   if (pending) return unknownOutcome("the previous sign-in ended during a run");
   if (!transaction || transaction.status === "lost") return null;
-  return messageBox({ message: `The previous sign-in has ended, and its transaction in ${transaction.database} was rolled back.` });
+  // The node has forgotten the sign-in, and this tab knows only its own runs.
+  const fate = "was rolled back, unless you had committed it in a duplicate of this tab";
+  return messageBox({ message: `The previous sign-in has ended, and its transaction in ${transaction.database} ${fate}.` });
 }
 
 /**
