@@ -94,8 +94,24 @@ def test_an_unverified_server_gets_nothing_from_the_password_file(
         Pool(f"{impostor} passfile={file}")
 
 
+def test_an_unverified_server_gets_nothing_from_a_service(
+    impostor: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "services"
+    file.write_text(f"[token]\npassword={TOKEN}\n[strict]\nrequire_auth=scram-sha-256\n[plain]\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(file))
+    for service, refusal in [("token", "SSL"), ("strict", "scram-sha-256"), ("plain", "!password")]:
+        with pytest.raises(Unavailable, match=refusal):
+            Pool(f"{impostor} service={service} target_session_attrs=any")
+
+
 @pytest.mark.parametrize("mode", ["require", "verify-ca"])
 def test_only_a_token_raises_the_sslmode(mode: str) -> None:
-    for password, expected in [(TOKEN, "verify-full"), ("eyes.only", mode)]:
+    for password, expected in [
+        (TOKEN, "verify-full"),
+        ("ew0K.b." + "c" * 86, "verify-full"),
+        ("eyes.only", mode),
+        ("ewok.village.7", mode),
+    ]:
         login = Login(f"host=a sslmode={mode} password={password}")
         assert f"sslmode={expected}" in login.conninfo(login.seeds[0])

@@ -12,8 +12,8 @@ const BEFORE_COMMIT =
 const CONFLICTS = ['40001', '40P01'];
 const OVERLOAD = ['53000', '53300'];
 const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03', '57P05'];
-// The form of a JSON Web Token. The prefixes are the base64 of "{" and then a quoted name, a space or a newline.
-const TOKEN = /^\s*(eyJ|eyA|ewo)[^.]*\.[^.]*\.[^.]*$/;
+// A JSON Web Token has three parts. It begins with the base64 of {", or at least ends with a signature.
+const TOKEN = /^(\s*eyJ[^.]*\.[^.]*\.[^.]*|[^.]*\.[^.]*\.[^.]{86,})$/;
 
 /** @typedef {(text: string, values?: unknown[]) => Promise<pg.QueryResult>} Query */
 

@@ -11,14 +11,14 @@ use tokio::time::timeout;
 
 type Call = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 
-/// Whether a password has the form of a JSON Web Token. The prefixes are the base64 of `{` and then
-/// a quoted name, a space or a newline.
+/// Whether a password has the form of a JSON Web Token: three parts, and either the usual start,
+/// which is the base64 of `{"`, or a last part that is long enough for a signature.
 pub(crate) fn is_token(password: &[u8]) -> bool {
-    let has_three_parts = password.split(|byte| *byte == b'.').count() == 3;
-    has_three_parts
-        && [b"eyJ", b"eyA", b"ewo"]
-            .iter()
-            .any(|start| password.trim_ascii_start().starts_with(*start))
+    /// The base64 of 64 bytes. A node accepts no shorter signature.
+    const SIGNATURE_MIN: usize = 86;
+    let parts: Vec<&[u8]> = password.trim_ascii_start().split(|byte| *byte == b'.').collect();
+    let [header, _, signature] = parts[..] else { return false };
+    header.starts_with(b"eyJ") || signature.len() >= SIGNATURE_MIN
 }
 
 /// Gives the password or token for each new connection; see

@@ -44,6 +44,7 @@ use crate::connection::ConnectOptions;
 pub use crate::render::OutputFormat;
 use crate::report::Colour;
 use crate::runner::{Flow, Runner};
+pub use crate::target::is_token;
 
 pub const EXIT_SUCCESS: i32 = 0;
 /// A statement failed.

@@ -211,14 +211,14 @@ impl Target {
     }
 }
 
-/// Whether a password has the form of a JSON Web Token. The prefixes are the base64 of `{` and then
-/// a quoted name, a space or a newline.
-fn is_token(password: &[u8]) -> bool {
-    let has_three_parts = password.split(|byte| *byte == b'.').count() == 3;
-    has_three_parts
-        && [b"eyJ", b"eyA", b"ewo"]
-            .iter()
-            .any(|start| password.trim_ascii_start().starts_with(*start))
+/// Whether a password has the form of a JSON Web Token: three parts, and either the usual start,
+/// which is the base64 of `{"`, or a last part that is long enough for a signature.
+pub fn is_token(password: &[u8]) -> bool {
+    /// The base64 of 64 bytes. A node accepts no shorter signature.
+    const SIGNATURE_MIN: usize = 86;
+    let parts: Vec<&[u8]> = password.trim_ascii_start().split(|byte| *byte == b'.').collect();
+    let [header, _, signature] = parts[..] else { return false };
+    header.starts_with(b"eyJ") || signature.len() >= SIGNATURE_MIN
 }
 
 fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>, Wanted), ConnectError> {
@@ -391,7 +391,11 @@ mod tests {
             ..Default::default()
         };
         assert!(Target::from_options(&insecure("eyJh.b.c")).is_err());
-        assert!(Target::from_options(&insecure("eyes.only")).is_ok());
+        let with_indented_header = format!("ew0K.b.{}", "c".repeat(86));
+        assert!(Target::from_options(&insecure(&with_indented_header)).is_err());
+        for password in ["eyes.only", "ewok.village.7"] {
+            assert!(Target::from_options(&insecure(password)).is_ok(), "{password}");
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! The HTTP client that commands use to talk to a node.
 //!
 //! A GET needs no credentials. A POST is a command, and has the node's token or a role's password.
-//! A password is sent only over TLS with a verified certificate, or to a loopback address.
+//! A password is sent only over TLS with a verified certificate, or to a loopback address. A
+//! JSON Web Token in its place always needs TLS.
 
 mod address;
 mod role;

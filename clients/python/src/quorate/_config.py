@@ -10,9 +10,9 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from ._errors import ConfigError
 
 _CONNECT_TIMEOUT = 10
-# The form of a JSON Web Token. The prefixes are the base64 of "{" and then a quoted name, a space
-# or a newline.
-_TOKEN = re.compile(r"\s*(eyJ|eyA|ewo)[^.]*\.[^.]*\.[^.]*")
+# A JSON Web Token has three parts. It begins with the base64 of {", or at least ends with a
+# signature. A node accepts none that is shorter than 86 characters.
+_TOKEN = re.compile(r"\s*eyJ[^.]*\.[^.]*\.[^.]*|[^.]*\.[^.]*\.[^.]{86,}")
 _FIRST_LIBPQ_WITH_REQUIRE_AUTH = 160_000
 # Probes use their own connection, so only TCP notices when the network drops a single connection.
 _DEFAULTS = {
@@ -73,11 +73,19 @@ class Login:
         return make_conninfo(host=address.host, port=address.port, **self._settings)
 
 
+def _with_defaults(settings: dict[str, Any]) -> dict[str, str]:
+    """Add what libpq takes from the environment and the service file."""
+    # Only a connection reads the service. The invalid value ends it before it opens a socket.
+    conninfo = make_conninfo(**(settings | {"target_session_attrs": "invalid"}))
+    connection = psycopg.pq.PGconn.connect_start(conninfo.encode())
+    options = connection.info
+    connection.finish()
+    return {one.keyword.decode(): os.fsdecode(one.val) for one in options if one.val}
+
+
 def _token_protection(settings: dict[str, Any], *, has_callback: bool) -> dict[str, str]:
     """Return the settings that keep a token from an unverified server, which could use it."""
-    environment = psycopg.pq.Conninfo.get_defaults()
-    effective = {one.keyword.decode(): os.fsdecode(one.val) for one in environment if one.val}
-    effective |= settings
+    effective = _with_defaults(settings)
     if has_callback or _TOKEN.fullmatch(effective.get("password", "")):
         if settings.get("sslmode") == "disable":
             raise ConfigError(
@@ -87,7 +95,7 @@ def _token_protection(settings: dict[str, Any], *, has_callback: bool) -> dict[s
         return {"sslmode": "verify-full", "gssencmode": "disable"}
     # libpq may still find a token in the password file. A node asks for nothing else in cleartext.
     is_verified = effective.get("sslmode") == "verify-full"
-    has_own_rule = "require_auth" in effective or "service" in settings
+    has_own_rule = "require_auth" in effective
     if is_verified or has_own_rule or psycopg.pq.version() < _FIRST_LIBPQ_WITH_REQUIRE_AUTH:
         return {}
     return {"require_auth": "!password"}

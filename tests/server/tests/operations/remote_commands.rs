@@ -149,6 +149,9 @@ async fn remote_command_follows_the_access_rules_and_verifies_the_node() {
     let issue = format!("token robot --token-dir {}", files.path().display());
     let token = laptop.succeed(&server, ("robot", ""), &issue);
     laptop.succeed(&server, ("robot", token.trim()), command);
+    let plain = format!("{command} --user robot --server http://{}", server.http_address());
+    let plain = run_in(laptop.path(), &plain, &[("QUORATE_PASSWORD", token.trim())]);
+    assert_fails(&plain, 2, "a token needs verified TLS");
     assert_fails(&run(("robot", "right"), command), 1, "token authentication failed");
     rows(&sql, "alter role robot nosuperuser").await;
     assert_fails(&run(("robot", token.trim()), command), 1, "not a superuser");

@@ -40,6 +40,11 @@ impl Role {
             );
             return Err(Exit::new(Code::Usage, message));
         }
+        // Any local program can listen on a free port, and could log in with the token.
+        if !uses_tls && shell::is_token(login.password.as_bytes()) {
+            let message = "a token needs verified TLS; remove http:// from --server";
+            return Err(Exit::new(Code::Usage, message));
+        }
         Ok(login)
     }
 }
