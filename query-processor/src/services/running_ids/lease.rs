@@ -119,6 +119,10 @@ async fn change(
         };
         tokio::time::sleep(PAUSE).await;
     }
+    Err(unchanged(cause))
+}
+
+pub(super) fn unchanged(cause: String) -> SqlError {
     let message = "could not change a lease on transaction IDs";
-    Err(SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message).detail(cause))
+    SqlError::new(sqlstate::CANNOT_CONNECT_NOW, message).detail(cause)
 }

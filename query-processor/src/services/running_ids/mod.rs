@@ -30,7 +30,7 @@ use types::SqlResult;
 
 use self::lease::Lease;
 use crate::services::Services;
-use crate::services::interruptible::{self, WaitMutex};
+use crate::services::interruptible;
 use crate::services::peers::{SessionFilter, sessions};
 
 /// The pause between two attempts to make an unknown outcome final.
@@ -98,7 +98,7 @@ struct State {
 pub struct RunningIds {
     allocator: XidAllocator,
     /// Held while the lease is taken.
-    leasing: WaitMutex<()>,
+    leasing: Arc<tokio::sync::Mutex<()>>,
     state: Mutex<State>,
 }
 
@@ -114,7 +114,7 @@ impl Default for RunningIds {
         };
         RunningIds {
             allocator: XidAllocator::default(),
-            leasing: WaitMutex::default(),
+            leasing: Arc::default(),
             state: Mutex::new(state),
         }
     }
@@ -122,7 +122,7 @@ impl Default for RunningIds {
 
 impl RunningIds {
     /// Assigns an id. If the node has no lease, this waits for a commit.
-    pub fn assign(&self, services: &Services) -> SqlResult<Xid> {
+    pub fn assign(self: &Arc<Self>, services: &Arc<Services>) -> SqlResult<Xid> {
         let leased_at = match services.has(Feature::IdLeases) {
             true => self.ensure_lease(services)?,
             false => Timestamp::ZERO,
@@ -135,12 +135,14 @@ impl RunningIds {
         self.allocator.next(now, services.node.number(), services.node.epoch())
     }
 
-    /// Returns when the lease was committed.
-    fn ensure_lease(&self, services: &Services) -> SqlResult<Timestamp> {
+    /// Returns when the lease was committed. That commit outlives a cancelled statement, or a short
+    /// `statement_timeout` could keep the node from ever getting a lease.
+    fn ensure_lease(self: &Arc<Self>, services: &Arc<Services>) -> SqlResult<Timestamp> {
         if let Some(leased_at) = self.valid_lease(services)? {
             return Ok(leased_at);
         }
-        let _leasing = interruptible::lock(&self.leasing)?;
+        let turn = async { Ok(Arc::clone(&self.leasing).lock_owned().await) };
+        let leasing = interruptible::block_on(services, turn)?;
         if let Some(leased_at) = self.valid_lease(services)? {
             return Ok(leased_at);
         }
@@ -151,9 +153,16 @@ impl RunningIds {
             state.lease = Some(lease);
             state.leased_at = None;
         }
-        let leased_at = interruptible::block_on(services, lease.take(services))?;
-        self.state.lock().leased_at = Some(leased_at);
-        Ok(leased_at)
+        let ids = Arc::clone(self);
+        let shared = Arc::clone(services);
+        let taking = services.tasks.runtime().spawn(async move {
+            let _leasing = leasing;
+            let leased_at = lease.take(&shared).await?;
+            ids.state.lock().leased_at = Some(leased_at);
+            Ok(leased_at)
+        });
+        let taken = async { taking.await.map_err(|error| lease::unchanged(error.to_string()))? };
+        interruptible::block_on(services, taken)
     }
 
     /// When the lease was committed; `None` if there is none, or if it was revoked.

@@ -146,6 +146,20 @@ impl Outbox {
         self.assert_nothing_missed("after the refused commits");
     }
 
+    /// The node's first id waits for a commit, which here outlasts every `statement_timeout`.
+    fn time_out_first_id(&self) {
+        let mut writer = Wire::start(&self.servers[2]);
+        let begin = "begin; select from outbox; set local statement_timeout = 100";
+        until("an id needs no commit", || {
+            let has_snapshot = errors(&writer.query(begin)).is_empty();
+            self.set_links(Fault::Silent);
+            let has_id = errors(&writer.query("select txid_current()")).is_empty();
+            self.set_links(Fault::None);
+            writer.run("rollback");
+            has_snapshot && has_id
+        });
+    }
+
     fn kill_during_commit(&mut self) {
         let (_writer, id) = self.send_commit();
         self.servers[2].kill();
@@ -167,6 +181,7 @@ fn cancel(server: &Server, mut writer: Wire) {
 async fn outbox_reader_misses_no_commit_of_a_cancelled_session_or_a_lost_node() {
     let mut outbox = Outbox::start("thread").await;
     tokio::task::block_in_place(|| {
+        outbox.time_out_first_id();
         outbox.delay_commit("cancelled", cancel);
         outbox.delay_commit("disconnected", |_, writer| drop(writer));
         outbox.cut_off();
