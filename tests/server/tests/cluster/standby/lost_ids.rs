@@ -12,7 +12,7 @@ use tests::{Server, command, forming};
 use super::{catch_up, run, small};
 
 /// Each table's ids have another limit.
-const TABLES: [(&str, &str); 14] = [
+const TABLES: [(&str, &str); 22] = [
     ("big", "(id bigserial primary key)"),
     ("tiny", "(id smallserial primary key)"),
     ("falling", "(id int generated always as identity (increment -70) primary key)"),
@@ -25,6 +25,14 @@ const TABLES: [(&str, &str); 14] = [
     ("scaled", "(id int default nextval('scaled_s') * 100000 + 7 primary key)"),
     ("checked", "(id bigserial primary key check (id between 1 and 9000))"),
     ("typed", "(id code primary key)"),
+    ("joined", "(id varchar(8) default concat('INV-', nextval('joined_s')) primary key)"),
+    ("filled", "(id varchar(8) default format('INV-%s', nextval('filled_s')) primary key)"),
+    ("dated", "(id varchar(12) default to_char(now(), 'YYYYMMDD') || nextval('dated_s'))"),
+    ("trailing_digits", "(id text default right('0000' || nextval('trailing_s'), 4))"),
+    ("short", "(id text default 'N' || nextval('short_s') check (length(id) <= 5))"),
+    ("coded", "(id bigserial, code text generated always as (lpad(id::text, 4)) stored unique)"),
+    ("derived", "(id serial, scaled int generated always as (id * 100000) stored)"),
+    ("grandparent", "(id bigserial primary key)"),
     ("parent", "(id bigserial primary key)"),
     ("parted", "(id bigserial primary key) partition by range (id)"),
 ];
@@ -39,6 +47,8 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
         ids.extend(rows(&client, &insert).await);
     }
     rows(&client, "insert into child select max(id) from parent").await;
+    rows(&client, "insert into link select max(id) from grandparent").await;
+    rows(&client, "insert into grandchild select max(id) from link").await;
     ids.extend(rows(&client, "select 'large object ' || lo_create(0)").await);
     ids.extend(rows(&client, "select 'transaction ' || pg_current_xact_id()").await);
     run(server, &format!("create type e{round} as enum ()")).await;
@@ -49,14 +59,17 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
     let mut old = Server::start(small());
-    let sequences = ["narrow_s", "digits_s", "padded_s", "scaled_s", "typed_s"];
-    let mut schema = Vec::from_iter(sequences.map(|name| format!("create sequence {name}")));
+    let sequences = "narrow digits padded scaled typed joined filled dated trailing short";
+    let create = |name| format!("create sequence {name}_s");
+    let mut schema = Vec::from_iter(sequences.split(' ').map(create));
     schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
     schema.extend(TABLES.map(|(table, columns)| format!("create table {table} {columns}")));
     run(&old, &schema.join(";")).await;
     run(
         &old,
         "create table child (id smallint references parent);
+         create table link (id bigint primary key references grandparent);
+         create table grandchild (id smallint references link);
          create table low partition of parted for values from (1) to (50);
          create table high partition of parted for values from (50) to (9000);
          insert into big default values",
@@ -71,7 +84,7 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let planned = global::run(&new, &["failover", "--dry-run"]).1;
     let report = global::failover(&new);
     let skipped = &report["skipped_ids"];
-    assert!(skipped["sequences"] == 14 && skipped["limited"].as_u64() >= Some(12), "{report}");
+    assert!(skipped["sequences"] == 22 && skipped["limited"].as_u64() >= Some(20), "{report}");
     assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
     assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
     let issued = use_ids(&new, 1).await;
