@@ -166,7 +166,9 @@ impl Replication {
         self.contact(primary, false).await?;
         if self.config.seed_archive.is_some() && self.is_empty().await? {
             let run = self.begin_seeding(&reason).await?;
-            if let Some(tip) = self.load_archive(run).await? {
+            if let Some(tip) = self.load_archive(run).await?
+                && !self.is_refused_at(&tip, round).await
+            {
                 return self.finish_seeding(run, &tip).await;
             }
         }
@@ -183,6 +185,20 @@ impl Replication {
         let Subscribed { sender, inbox, .. } = &mut stream;
         tokio::try_join!(self.send_digests(sender, tau), self.apply_differences(inbox, run, tau))?;
         self.finish_seeding(run, &snapshot).await
+    }
+
+    /// Whether the primary refuses to stream from the end of an archive, as it does if that is
+    /// older than its [proofs](super::sent). The archive keeps those rows, so they may be replaced.
+    async fn is_refused_at(&self, tip: &Checkpoint, round: usize) -> bool {
+        let primary = tip.timeline.primary;
+        let header = self.header(primary);
+        let subscription = Subscription::Commits { header, from: tip.clone(), until: None };
+        let addresses = self.addresses(primary);
+        let config = &self.config.transport;
+        match link::subscribe(config, &addresses, round, &subscription, RECEIVE_TIMEOUT).await {
+            Ok(mut stream) => matches!(stream.inbox.next().await, Err(Error::Refused(_))),
+            Err(_) => false,
+        }
     }
 
     async fn is_empty(&self) -> Result<bool> {

@@ -49,7 +49,12 @@ impl Replication {
                 Subscription::Commits { header, from, until } => {
                     self.send_commits(&mut sender, header, from, *until).await
                 }
-                Subscription::Rows { .. } => self.send_rows(&mut sender, &mut inbox).await,
+                Subscription::Rows { header } => {
+                    self.send_rows(&mut sender, &mut inbox).await?;
+                    // The journals may have been trimmed during the copy.
+                    sent::record(&self, header.from).await;
+                    Ok(())
+                }
             }
         };
         let last = serve.await.map_or_else(Message::Failed, |()| Message::End);
@@ -153,11 +158,7 @@ impl Replication {
             checked => checked?,
         }
         let streamed = self.stream_commits(sender, header, from, until).await;
-        let standby = header.from;
-        match sent::record(self, standby).await {
-            Ok(()) => tracing::info!(%standby, "the stream to a standby has ended"),
-            Err(error) => tracing::info!(%standby, %error, "could not record the end of a stream"),
-        }
+        sent::record(self, header.from).await;
         streamed
     }
 

@@ -7,10 +7,12 @@
 //! | proof | lasts |
 //! | --- | --- |
 //! | storage has the outcome of the standby's last commit | 24 hours |
-//! | a row, written when a stream ends, says how far this history was sent to the standby | for good |
+//! | a row, written when a stream or a seeding ends, says how far this history was sent to the standby | for good |
 //!
 //! A stream begins only at a position that is on this history. A rollback also takes back the rows
 //! of the streams that it has undone. So no row covers a commit that the primary has lost.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::Timestamp;
@@ -20,7 +22,7 @@ use uuid::Uuid;
 
 use super::Replication;
 use crate::batch::{Change, Changes};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::store::Record;
 use crate::timeline::Checkpoint;
 
@@ -28,6 +30,10 @@ pub(super) const UNPROVEN: &str = "the timelines may have diverged: the primary 
     this standby needs, and cannot prove that it has the standby's last commits; if the primary's \
     data directory was rolled back, this standby has their only copy; otherwise copy the primary's \
     rows with quorate cluster rejoin --allow-data-loss";
+
+/// A stream may end because the quorum is lost, so its row must wait for the quorum's return.
+const RECORD_TRIES: usize = 300;
+const RECORD_PAUSE: Duration = Duration::from_secs(1);
 
 /// Earlier releases never read this row.
 fn key(standby: Uuid) -> Bytes {
@@ -41,7 +47,20 @@ fn sent_until(storage: &dyn ReadStorage, standby: Uuid, tau: Timestamp) -> Resul
 }
 
 /// Records that a stream to `standby` has ended. It has sent nothing after the commit's snapshot.
-pub(super) async fn record(service: &Replication, standby: Uuid) -> Result<()> {
+pub(super) async fn record(service: &Replication, standby: Uuid) {
+    let mut recorded = commit_row(service, standby).await;
+    for _ in 1..RECORD_TRIES {
+        let Err(Error::Unavailable(_)) = recorded else { break };
+        tokio::time::sleep(RECORD_PAUSE).await;
+        recorded = commit_row(service, standby).await;
+    }
+    match recorded {
+        Ok(()) => tracing::info!(%standby, "the stream to a standby has ended"),
+        Err(error) => tracing::info!(%standby, %error, "could not record the end of a stream"),
+    }
+}
+
+async fn commit_row(service: &Replication, standby: Uuid) -> Result<()> {
     let changes_at = |tau: Timestamp| {
         let mut changes = Changes::default();
         changes.push(key(standby), Change::Put(Bytes::copy_from_slice(&tau.0.to_be_bytes())))?;

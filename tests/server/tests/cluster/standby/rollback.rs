@@ -1,10 +1,12 @@
 //! Tests how a standby behaves after its primary's data directory is rolled back to a disk
 //! snapshot.
 
+use std::process::Command;
+
 use tests::global::{self, converge, try_rows};
 use tests::rollback::{raise_ceilings, roll_back, snapshot};
 use tests::wait::{poll, poll_async};
-use tests::{Server, wal};
+use tests::{Server, command, wal};
 
 use super::{catch_up, run, small};
 
@@ -126,4 +128,23 @@ async fn standby_that_was_down_for_days_seeds_again_only_if_the_primary_has_its_
     assert_eq!(try_rows(&standby, COUNT).await.expect("it serves reads"), ["3"]);
     assert_eq!(global::run(&standby, &["rejoin", "--allow-data-loss"]).0, 0);
     assert_eq!(converge(&primary, &standby, COUNT).await, ["2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_seeded_from_an_old_archive_copies_the_later_rows_from_the_primary() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let archive = folder.path().join("archive").display().to_string();
+    let shipped = folder.path().join("shipped").display().to_string();
+    let options = ["--max-journal-retention=1MiB", "--shorten-timers=43200", "--archive", &archive];
+    let mut primary = Server::start(small().with(&options));
+    run(&primary, "create table churn (id int primary key, v text)").await;
+    let backup = command::run(&primary.data_directory(), &["backup", "create", "shipped"]);
+    assert_eq!(backup.code, Some(0), "{backup:?}");
+    primary.stop();
+    let copied = Command::new("cp").args(["-a", &archive, &shipped]).status();
+    assert!(copied.expect("cp runs").success());
+    primary.restart();
+    stay_away(&mut primary).await;
+    let standby = global::standby(&primary, small().with(&["--seed-from", &shipped]));
+    assert_eq!(converge(&primary, &standby, "select count(*) from churn").await, ["1"]);
 }
