@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tempfile::TempDir;
 
 use super::*;
-use crate::engine::disk::{DiskEngine, rebuild_table_files};
+use crate::engine::disk::{DiskEngine, MisplacedBlocks, rebuild_table_files};
 use crate::engine::{KvEngine, Space, WriteBatch};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -132,6 +132,18 @@ fn engine_that_cannot_open_names_the_file_and_changes_nothing() {
         assert!(reason.contains(named.to_str().unwrap()), "{reason}");
         assert!(files(folder.path()) == before, "{reason}");
     }
+}
+
+#[test]
+fn flipped_bit_never_counts_as_a_misplaced_block() {
+    let [intact, _] = two_states(b"old", b"new");
+    let (table, bytes) = intact.iter().find(|(name, _)| name.starts_with(TABLES)).unwrap();
+    let folder = folder_of(&intact);
+    let counts_as_misplaced = |at: &usize| {
+        fs::write(folder.path().join(table), flipped(bytes, *at)).unwrap();
+        matches!(MisplacedBlocks::find(folder.path()), Ok(Some(_)))
+    };
+    assert_eq!(Vec::from_iter((0..bytes.len()).filter(counts_as_misplaced)), [0; 0]);
 }
 
 #[test]
