@@ -70,6 +70,18 @@ pub fn has_privileges_of(catalog: &Catalog, role: Oid, of: Oid) -> bool {
         || reachable_roles(catalog, role, |one| one.inherit).contains(&of)
 }
 
+/// The owner of a type. An array type has the owner of its element type, and a row type has the
+/// owner of its relation.
+pub fn type_owner(catalog: &Catalog, type_oid: Oid) -> Oid {
+    let owner = |one: Oid| {
+        let of_relation = || catalog.relation_of_row_type(one).map(|relation| relation.owner);
+        catalog.user_type(one).map(|user_type| user_type.owner).or_else(of_relation)
+    };
+    owner(type_oid)
+        .or_else(|| owner(functions::type_catalog::element_type(catalog, type_oid)))
+        .unwrap_or(crate::BOOTSTRAP_ROLE)
+}
+
 /// Whether `member` may `SET ROLE` to `role`.
 pub fn can_set_role(catalog: &Catalog, member: Oid, role: Oid) -> bool {
     is_superuser(catalog, member) || reachable_roles(catalog, member, |one| one.set).contains(&role)

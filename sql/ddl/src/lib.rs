@@ -54,6 +54,11 @@ pub trait DdlEnvironment: CatalogView {
     /// SQL against a catalog that includes the current statement's changes.
     fn with_catalog(&self, catalog: Catalog, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment>;
 
+    /// Returns a copy of this environment that resolves the names of the routine's text body.
+    fn for_text_body(&self, _routine: Oid, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
+        self.with_catalog(self.catalog().with_changes(&[]), search_path)
+    }
+
     /// Allocates an OID that no other object has.
     fn allocate_oid(&self, lifetime: Lifetime) -> SqlResult<Oid>;
 

@@ -159,20 +159,11 @@ fn check_sql(scope: &Scope<'_>, routine: &mut Routine) -> SqlResult<()> {
                 parameter_types: &types,
                 variables: &variables,
                 keeps_calls: true,
+                ignores_arbiters: true,
                 ..PlanOptions::default()
             };
-            let planned = match planner::plan_statement(
-                &statement.statement,
-                scope.environment(),
-                &options,
-            ) {
-                // Accept the body even though no index matches its ON CONFLICT clause, because that
-                // index may be created after the function.
-                Err(failure) if routine.standard_body.is_none() && lacks_arbiter(&failure) => {
-                    return Ok(());
-                }
-                planned => planned?,
-            };
+            let planned =
+                planner::plan_statement(&statement.statement, scope.environment(), &options)?;
             if routine.standard_body.is_some() {
                 routine.depends_on.extend(&planned.routines);
                 let stored = planned.relations.iter().map(|used| &used.relation);
@@ -286,11 +277,4 @@ fn surroundings(routine: &Routine) -> CompileContext {
 
 fn expects_one_column(is_row: bool, routine: &Routine) -> bool {
     !is_row || routine.outputs().count() == 1
-}
-
-/// Whether the error says that no index matches an ON CONFLICT clause. That error is recognized by
-/// its SQLSTATE and its lack of a position: other errors with the same SQLSTATE have a position.
-fn lacks_arbiter(failure: &SqlError) -> bool {
-    failure.sqlstate() == sqlstate::INVALID_COLUMN_REFERENCE
-        && failure.fields().location.unwrap_or(0) == 0
 }

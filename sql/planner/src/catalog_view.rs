@@ -40,6 +40,11 @@ pub trait CatalogView {
     /// User-defined operators with this name, using the search path if no schema is given.
     fn operators(&self, schema: Option<&str>, name: &str) -> Vec<OperatorDef>;
 
+    /// Whether a name may resolve to this user-defined function or operator.
+    fn is_candidate(&self, _object: Oid) -> bool {
+        true
+    }
+
     /// A built-in or user-defined function, by OID.
     fn function(&self, function: Oid) -> Option<functions::FunctionRef>;
 

@@ -60,6 +60,9 @@ pub struct PlanOptions<'a> {
     /// SQL functions are not inlined, so the plan lists exactly the functions and relations that
     /// the statement uses itself.
     pub keeps_calls: bool,
+    /// The plan is never run, so ON CONFLICT needs no matching index. A dump creates functions
+    /// before indexes.
+    pub ignores_arbiters: bool,
     /// The statement belongs to a function that an [older expression](bind::old_collations) calls.
     pub ignores_collations: bool,
     /// The type of a row constructor in the result identifies its field names. A function needs that

@@ -80,6 +80,14 @@ impl DdlEnvironment for StatementEnvironment {
         Box::new(other)
     }
 
+    fn for_text_body(&self, routine: Oid, search_path: Vec<Oid>) -> Box<dyn DdlEnvironment> {
+        let mut other = self.again();
+        other.catalog = Arc::clone(&self.catalog);
+        other.role.set_search_path(search_path);
+        other.calls.set_text_body(routine);
+        Box::new(other)
+    }
+
     fn allocate_oid(&self, lifetime: Lifetime) -> SqlResult<Oid> {
         let is_local = lifetime == Lifetime::Session && self.services.has(Feature::ReusedIds);
         let mut tries = 0;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use catalog::bound::text_body_trusts;
 use catalog::row_security::{self, Policy};
 use catalog::{Catalog, Relation, TEMPORARY_SCHEMA, UserType};
 use functions::definition::CastDef;
@@ -148,6 +149,11 @@ impl CatalogView for StatementEnvironment {
         )
     }
 
+    fn is_candidate(&self, object: Oid) -> bool {
+        let routine = self.calls.text_body().and_then(|oid| self.catalog.routine(oid));
+        routine.is_none_or(|routine| text_body_trusts(&self.catalog, routine, object))
+    }
+
     fn function(&self, function: Oid) -> Option<functions::FunctionRef> {
         catalog::routines::by_oid(&self.catalog, function)
     }
@@ -191,7 +197,7 @@ impl CatalogView for StatementEnvironment {
 
     fn lookup_path(&self) -> Vec<Oid> {
         let mut path = self.catalog.complete_path(self.role.search_path());
-        if self.calls.hides_temporary_schema() {
+        if self.calls.text_body().is_some() {
             path.retain(|schema| *schema != TEMPORARY_SCHEMA);
         }
         path

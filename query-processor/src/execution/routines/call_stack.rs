@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use procedures::CallFrame;
+use types::Oid;
 
 use crate::execution::routines::activations::IdleActivations;
 use crate::execution::routines::set_clauses::CursorSettings;
@@ -21,7 +22,7 @@ pub struct CallStack {
     routine_depth: u32,
     trigger_depth: i32,
     transitions: Vec<TransitionTable>,
-    hides_temporary_schema: bool,
+    text_body: Option<Oid>,
 }
 
 impl CallStack {
@@ -34,7 +35,7 @@ impl CallStack {
             routine_depth: self.routine_depth,
             trigger_depth: self.trigger_depth,
             transitions: self.transitions.clone(),
-            hides_temporary_schema: self.hides_temporary_schema,
+            text_body: self.text_body,
         }
     }
 
@@ -42,16 +43,17 @@ impl CallStack {
     pub fn enter_routine(&mut self) {
         self.routine_depth += 1;
         self.transitions.clear();
-        self.hides_temporary_schema = false;
+        self.text_body = None;
     }
 
-    /// Keeps the unqualified names of the function just entered from finding temporary objects.
-    pub fn hide_temporary_schema(&mut self) {
-        self.hides_temporary_schema = true;
+    pub fn set_text_body(&mut self, routine: Oid) {
+        self.text_body = Some(routine);
     }
 
-    pub fn hides_temporary_schema(&self) -> bool {
-        self.hides_temporary_schema
+    /// The innermost routine, if its SQL-standard body is stored as text. The names of such a body
+    /// find neither temporary objects nor untrusted ones.
+    pub fn text_body(&self) -> Option<Oid> {
+        self.text_body
     }
 
     /// Marks the function just entered as a trigger with these transition tables.

@@ -60,7 +60,7 @@ impl FunctionActivation {
                 && declared.settings.is_empty(),
         );
         if bound::has_text_body(declared) {
-            inner.calls.hide_temporary_schema();
+            inner.calls.set_text_body(declared.oid);
         }
         let is_volatile = declared.volatility == 'v';
         if !is_volatile {

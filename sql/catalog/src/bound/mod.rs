@@ -52,7 +52,7 @@ pub use index_builds::{ICU_VERSION, IndexBuild, unicode_version};
 pub use lower::builtin_type_name;
 pub use print::{Printer, Style};
 pub use sites::{Owner, Site, Stored, Usage, all_stored, stored_in, stored_in_relation, texts_mut};
-pub use text_bodies::{has_text_body, text_body_path};
+pub use text_bodies::{has_text_body, text_body_path, text_body_trusts};
 pub use tree::{Reference, Tree};
 
 use crate::user_values::composite_fields;

@@ -1,11 +1,13 @@
 //! The search path of a `BEGIN ATOMIC` or `RETURN` body that an earlier release stored as text.
 //!
 //! Such a body is bound by the catalog migration if a tree can represent it. Until then its names
-//! are resolved at each call, along a path that the session cannot influence.
+//! are resolved at each call, along a path that the session cannot influence. Other roles may
+//! create objects in the schemas of that path, so only trusted functions and operators count.
 
 use types::Oid;
 
 use super::is_bound;
+use crate::privileges::has_privileges_of;
 use crate::{Catalog, PG_CATALOG, PUBLIC, Routine, TEMPORARY_SCHEMA};
 
 /// Whether the routine has an SQL-standard body that is not bound.
@@ -32,4 +34,17 @@ pub fn text_body_path(catalog: &Catalog, routine: &Routine) -> Vec<Oid> {
     // A path without the temporary schema would have it first.
     path.push(TEMPORARY_SCHEMA);
     path
+}
+
+/// Whether a name in the routine's text body may resolve to the function or operator `object`. It
+/// may if the body used its function when it was created, or if its owner has the privileges of the
+/// routine's owner or of its own schema's owner.
+pub fn text_body_trusts(catalog: &Catalog, routine: &Routine, object: Oid) -> bool {
+    let of_operator = catalog.operator(object).map(|one| (one.function, one.owner, one.schema));
+    let of_routine = || catalog.routine(object).map(|one| (one.oid, one.owner, one.schema));
+    // The constructors of range types have no descriptor.
+    let Some((function, owner, schema)) = of_operator.or_else(of_routine) else { return true };
+    routine.depends_on.contains(&function)
+        || has_privileges_of(catalog, owner, routine.owner)
+        || catalog.schema(schema).is_some_and(|one| has_privileges_of(catalog, owner, one.owner))
 }

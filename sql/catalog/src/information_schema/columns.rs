@@ -267,7 +267,7 @@ pub(super) fn domain_udt_usage(builder: &mut Builder<'_>) {
     let scope = builder.scope;
     for domain in scope.catalog.user_types() {
         if let UserTypeKind::Domain { base, .. } = domain.kind
-            && super::owns(scope, type_owner(scope, base))
+            && super::owns(scope, crate::privileges::type_owner(scope.catalog, base))
         {
             let (udt_schema, udt) = udt_name(scope, base);
             builder.row(&[
@@ -311,19 +311,6 @@ pub(super) fn element_types(builder: &mut Builder<'_>) {
     }
 }
 
-/// The owner of a type. An array type has the owner of its element type, and a row type has the
-/// owner of its relation.
-fn type_owner(scope: &Scope<'_>, type_oid: Oid) -> Oid {
-    let catalog = scope.catalog;
-    let owner = |one: Oid| {
-        let of_relation = || catalog.relation_of_row_type(one).map(|relation| relation.owner);
-        catalog.user_type(one).map(|user_type| user_type.owner).or_else(of_relation)
-    };
-    owner(type_oid)
-        .or_else(|| owner(functions::type_catalog::element_type(catalog, type_oid)))
-        .unwrap_or(crate::BOOTSTRAP_ROLE)
-}
-
 /// `column_udt_usage` and `column_domain_usage`.
 pub(super) fn usage(builder: &mut Builder<'_>) {
     let scope = builder.scope;
@@ -334,7 +321,7 @@ pub(super) fn usage(builder: &mut Builder<'_>) {
                 true => column.type_oid,
                 false => base_type(scope.catalog, column.type_oid),
             };
-            if !owns(scope, type_owner(scope, used_type)) {
+            if !owns(scope, crate::privileges::type_owner(scope.catalog, used_type)) {
                 continue;
             }
             let place = [

@@ -46,5 +46,5 @@ pub(super) fn text_body_session(
     let mut path = bound::text_body_path(session.catalog(), routine);
     let added: Vec<Oid> = further.iter().copied().filter(|one| !path.contains(one)).collect();
     path.extend(added);
-    Some(session.with_catalog(session.catalog().with_changes(&[]), path))
+    Some(session.for_text_body(routine.oid, path))
 }

@@ -71,11 +71,14 @@ pub(crate) fn checked_text(
         false => bound.tree.to_portable_sql(catalog, owner)?,
     };
     let again = Context { input: Input::Stored, ..context }.text(bound::sql(&text))?;
-    // A body may run with its owner's rights, so its caller must not choose an operator.
-    if matches!(owner, Owner::Routine(_)) && again.properties.has_operator_on_path {
-        let message = "an implied user-defined operator, as in JOIN USING, is not supported in a \
-                       SQL-standard function body";
-        return Err(error(sqlstate::FEATURE_NOT_SUPPORTED, message));
+    let is_other_operator = |used: &Reference| {
+        matches!(used, Reference::Operator(_)) && !bound.tree.references.contains(used)
+    };
+    if again.tree.references.iter().any(is_other_operator) {
+        let message = "the implied operator of this comparison cannot be stored";
+        return Err(error(sqlstate::FEATURE_NOT_SUPPORTED, message)
+            .detail("Several user-defined operators fit its operands.")
+            .hint("Write the operator, as in JOIN ... ON."));
     }
     let types =
         |bound: &BoundDefinition| bound.outputs.iter().map(|one| one.1.oid).collect::<Vec<_>>();

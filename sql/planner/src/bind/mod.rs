@@ -19,6 +19,7 @@ mod deltas;
 pub mod expressions;
 mod from;
 mod grouping;
+mod implied_operators;
 pub(crate) mod inlining;
 mod insert;
 mod insert_values;
@@ -116,6 +117,7 @@ pub(crate) fn bind(
             && !options.ignores_collations)
             .then(Inlining::default),
         names_rows: options.names_rows,
+        ignores_arbiters: options.ignores_arbiters,
         ignores_collations: options.ignores_collations,
         ..Binder::new(catalog)
     };
@@ -157,6 +159,8 @@ pub(crate) struct Binder<'a> {
     row_locks: RowLocks,
     /// See [`PlanOptions::names_rows`].
     names_rows: bool,
+    /// See [`PlanOptions::ignores_arbiters`].
+    ignores_arbiters: bool,
     /// See [`PlanOptions::ignores_collations`].
     ignores_collations: bool,
     /// `None` if calls of SQL functions are kept.
@@ -185,6 +189,7 @@ impl<'a> Binder<'a> {
             written_row: WrittenRow::default(),
             row_locks: RowLocks::default(),
             names_rows: false,
+            ignores_arbiters: false,
             ignores_collations: false,
             inlining: None,
             notes: None,

@@ -115,6 +115,11 @@ fn bind_arbiters(
             }
             let mut target = bind_write_target(binder, relation)?;
             match_older_indexes(binder.catalog, &mut target, keys.iter_mut().chain(&mut terms));
+            let elements = elements.iter().zip(&keys);
+            if binder.ignores_arbiters {
+                // This only checks that the collations exist.
+                return with_named_collations(binder.catalog, &target, Vec::new(), elements);
+            }
             let values = binder.statement.parameter_values();
             let is_parameter = |part: &Expr| matches!(part, Expr::Parameter { .. });
             let has_parameters = terms.iter().any(|term| walk::any(term, &is_parameter));
@@ -136,7 +141,7 @@ fn bind_arbiters(
                 binder.columns.needs_values = true;
                 infer_arbiters(binder.catalog, &target, &keys, None)
             })?;
-            with_named_collations(binder.catalog, &target, found, elements.iter().zip(&keys))
+            require_arbiter(with_named_collations(binder.catalog, &target, found, elements)?)
         }
     }
 }
@@ -191,7 +196,7 @@ fn with_named_collations<'a>(
             })
         });
     }
-    require_arbiter(arbiters)
+    Ok(arbiters)
 }
 
 /// The position of the index behind the constraint that ON CONSTRAINT names.

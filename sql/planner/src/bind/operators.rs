@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use catalog::visibility::hidden_operators;
 use functions::resolve::operator_signature;
 use functions::type_catalog::is_polymorphic;
 use functions::{
@@ -21,15 +22,14 @@ use super::expressions::{bind_expr, evaluate_once, location_of};
 use super::from::null_of;
 use super::keyed_calls::use_sort_keys;
 use super::locales::locale_variant;
-use super::qualified_name::QualifiedName;
+use super::qualified_name::{QualifiedName, admits};
 use super::records::{
     check_comparable, coerce_like_record, compare_row_with_subquery, constructor_fields, fields_of,
 };
-use super::stored::notes::note_operator_on_path;
 use super::stored::qualify::{Object, note_name};
 use super::text_casts::add_text_cast;
 use super::tids::{resolve_tid, rewrite_xmin_comparison, selects_row_keys};
-use super::{Binder, error};
+use super::{Binder, error, implied_operators};
 use crate::CatalogView;
 use crate::expression::{Call, Expr, RowOperator, SubPlan, SubPlanKind};
 use crate::walk::type_of;
@@ -228,28 +228,20 @@ pub(super) fn lookup_operator(
         return Err(error(sqlstate::INVALID_SCHEMA_NAME, message, location));
     }
     let name = if name == "!=" { "<>" } else { name };
-    let mut operators = binder.catalog.operators(written, name);
-    operators.retain(|operator| pin.is_none_or(|pin| pin == operator.oid));
-    // In a definition from the catalog, prefer the built-in operator for an unqualified name. A
-    // stored definition qualifies every user-defined operator with its schema, so an unqualified
-    // operator was built-in when the definition was stored. It must stay built-in even if a
-    // matching user-defined operator was created later. An example is the implicit `=` of IN, CASE
-    // or NULLIF.
-    if binder.origin.is_stored()
-        && written.is_none()
-        && !operators.is_empty()
-        && functions::resolve_operator(binder.catalog.types(), name, left, right).is_ok()
-    {
-        operators.clear();
-    }
-    let hidden = match written.is_some() || operators.is_empty() {
-        true => Vec::new(),
-        false => {
-            let (catalog, path) = (binder.catalog.catalog_snapshot(), binder.catalog.lookup_path());
-            catalog::visibility::hidden_operators(catalog, &path, &operators)
-        }
+    let candidates = if binder.origin.is_stored() && written.is_none() {
+        implied_operators::candidates(binder.catalog, name, left, right)
+            .map_err(|failure| failure.located(location))?
+    } else {
+        let mut operators = binder.catalog.operators(written, name);
+        operators.retain(|operator| admits(binder.catalog, pin, operator.oid));
+        let hidden = if written.is_some() || operators.is_empty() {
+            Vec::new()
+        } else {
+            let path = binder.catalog.lookup_path();
+            hidden_operators(binder.catalog.catalog_snapshot(), &path, &operators)
+        };
+        UserDefinedOperators { operators, only: schema.is_some(), hidden }
     };
-    let candidates = UserDefinedOperators { operators, only: schema.is_some(), hidden };
     let types = binder.catalog.types();
     let shown = schema.map(|schema| format!("{schema}.{name}"));
     let undefined = || ResolveError::UndefinedOperator {
@@ -277,7 +269,6 @@ pub(super) fn lookup_operator(
     binder.check_execute(&function)?;
     if written.is_none() {
         note_name(binder, name, location, Object::Operator(resolved.definition.oid));
-        note_operator_on_path(binder, resolved.definition.oid);
     }
     let function = with_operand_types(function, &resolved);
     Ok((resolved, function))

@@ -36,9 +36,14 @@ impl<'n> QualifiedName<'n> {
     /// The user-defined functions that the name may refer to.
     pub fn user_routines(&self, catalog: &dyn CatalogView) -> Vec<FunctionRef> {
         let mut routines = catalog.routines(self.schema, self.name);
-        routines.retain(|routine| self.pin.is_none_or(|pin| pin == routine.oid));
+        routines.retain(|routine| admits(catalog, self.pin, routine.oid));
         routines
     }
+}
+
+/// Whether a name with this pin may refer to the user-defined function or operator `object`.
+pub(super) fn admits(catalog: &dyn CatalogView, pin: Option<Oid>, object: Oid) -> bool {
+    pin.map_or_else(|| catalog.is_candidate(object), |pin| pin == object)
 }
 
 fn pin(qualifiers: &[String]) -> Option<Oid> {

@@ -430,9 +430,9 @@ impl Parser<'_> {
             self.expect("set")?;
             let mark_column = self.column_name()?;
             let mark_values = if self.accept("to") {
-                let value = self.primary()?;
+                let value = self.cycle_mark()?;
                 self.expect("default")?;
-                Some((value, self.primary()?))
+                Some((value, self.cycle_mark()?))
             } else {
                 None
             };
@@ -442,6 +442,17 @@ impl Parser<'_> {
                 Some(CycleClause { columns, mark_column, mark_values, path_column, location });
         }
         Ok(table)
+    }
+
+    /// A value of a CYCLE clause's mark. PostgreSQL prints it with a cast, but cannot read that.
+    fn cycle_mark(&mut self) -> Parse<Expr> {
+        let expr = self.primary()?;
+        let location = self.location();
+        if !self.accept_symbol("::") {
+            return Ok(expr);
+        }
+        let type_name = self.type_name()?;
+        Ok(Expr::TypeCast(Box::new(TypeCast { expr, type_name, location })))
     }
 }
 

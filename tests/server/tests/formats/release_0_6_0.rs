@@ -28,6 +28,15 @@ async fn assert_access_is_restricted(server: &Server) {
     assert!(!accepts_certificate("ann").await, "the certificate is revoked");
 }
 
+/// Calls the function that the release stored as text, with a path that has another `=` first.
+async fn assert_definer_ignores_the_path_of_its_caller(server: &Server) {
+    let client = connect_as(server, config(server).dbname("access")).await.expect("connects");
+    rows(&client, "begin; set role caller; set search_path = own, pg_catalog, public").await;
+    assert_eq!(rows(&client, "select 1 = 2").await, ["t"]);
+    assert_eq!(rows(&client, "select public_documents()").await, ["public"]);
+    rows(&client, "rollback").await;
+}
+
 #[tokio::test]
 async fn data_directory_of_release_0_6_0_keeps_every_kind_of_sql_object_and_its_access_rules() {
     let deployment = Deployment::unpack("0.6.0-node", &[]);
@@ -37,6 +46,7 @@ async fn data_directory_of_release_0_6_0_keeps_every_kind_of_sql_object_and_its_
     let mut nodes = deployment.open(["node"]);
     assert_eq!(sql(&nodes[0], ACTIVE).await, ["6"]);
     assert_access_is_restricted(&nodes[0]).await;
+    assert_definer_ignores_the_path_of_its_caller(&nodes[0]).await;
     assert_answers(&nodes[0], &CRASH).await;
     assert_answers(&nodes[0], &OBJECTS).await;
     assert_answers(&nodes[0], &["objects-9", "objects-8", "objects-7", "objects-6"]).await;
@@ -44,6 +54,7 @@ async fn data_directory_of_release_0_6_0_keeps_every_kind_of_sql_object_and_its_
     assert_access_is_restricted(&nodes[0]).await;
     crash(&mut nodes);
     assert_access_is_restricted(&nodes[0]).await;
+    assert_definer_ignores_the_path_of_its_caller(&nodes[0]).await;
     assert_answers(&nodes[0], &["access-9", "indexes-7"]).await;
     assert!(assert_keeps_new_rows(&nodes[0]).await > 0, "the node has an SSTable");
 }

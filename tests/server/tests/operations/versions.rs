@@ -179,7 +179,8 @@ async fn assignment_to_a_part_of_a_column_is_not_stored_until_version_7() {
 /// Cluster version 1 stores every body as text, as later releases did with some.
 #[tokio::test(flavor = "multi_thread")]
 async fn body_stored_as_text_ignores_the_objects_of_its_caller() {
-    let mut node = Server::start(Options::default().with(&["--finalize-after=never"]));
+    let mut node =
+        Server::start(Options::default().with(&["--finalize-after=never", "--log-level=info"]));
     restart_at_version_1(&mut node, 3);
     let (admin, caller) = (connect(&node).await, connect(&node).await);
     let objects = "CREATE SCHEMA app; CREATE SCHEMA own; SET search_path = app;
@@ -187,16 +188,24 @@ async fn body_stored_as_text_ignores_the_objects_of_its_caller() {
         CREATE FUNCTION public.listed() RETURNS SETOF text SECURITY DEFINER BEGIN ATOMIC
           WITH d AS (DELETE FROM doc WHERE false) SELECT upper(body)::text FROM doc WHERE id IN (1, 3);
         END;
-        CREATE FUNCTION public.is_one(int) RETURNS bool RETURN $1 = 1";
+        CREATE FUNCTION public.is_one(int) RETURNS bool RETURN $1 = 1;
+        CREATE ROLE other; GRANT CREATE ON SCHEMA public TO other; SET ROLE other;
+        CREATE FUNCTION public.twice(bigint) RETURNS bigint LANGUAGE sql AS 'SELECT 2 * $1';
+        RESET ROLE; CREATE FUNCTION public.is_a(varchar) RETURNS text SECURITY DEFINER
+          RETURN concat($1 = 'a'::varchar, public.twice(1))";
     rows(&admin, objects).await;
     let capture = "CREATE FUNCTION own.always(int, int) RETURNS bool LANGUAGE sql AS 'SELECT true';
         CREATE OPERATOR own.= (leftarg = int, rightarg = int, function = own.always);
         CREATE FUNCTION own.upper(text) RETURNS text LANGUAGE sql AS $$SELECT 'captured'$$;
         CREATE TEMP TABLE doc (z int); CREATE DOMAIN pg_temp.text AS int;
-        SET search_path = own, pg_catalog, public";
+        SET ROLE other;
+        CREATE FUNCTION public.twice(int) RETURNS bigint LANGUAGE sql AS 'SELECT 0';
+        CREATE FUNCTION public.always(varchar, varchar) RETURNS bool LANGUAGE sql AS 'SELECT true';
+        CREATE OPERATOR public.= (leftarg = varchar, rightarg = varchar, function = always);
+        RESET ROLE; SET search_path = own, pg_catalog, public";
     rows(&caller, capture).await;
-    let call = "SELECT listed(), is_one(2), current_setting('search_path')";
-    let expected = ["OPEN|f|own, pg_catalog, public"];
+    let call = "SELECT listed(), is_one(2), is_a('b'), current_setting('search_path')";
+    let expected = ["OPEN|f|f2|own, pg_catalog, public"];
     assert_eq!(rows(&caller, call).await, expected);
 
     assert!(cluster(&node, "finalize").status.success());

@@ -94,6 +94,58 @@ const OTHER_FORMS: &[Case] = &[
     ("create function r(n int) returns int return case when n < 1 then 0 else n + r(n - 1) end; select r(3)", "6"),
     ("create table js (v json); create function same(json, json) returns bool return $1::text = $2::text;
       create operator = (leftarg = json, rightarg = json, function = same)", ""),
-    ("create procedure p() begin atomic select from js a join js b using (v); end", "ERROR 0A000"),
     ("create procedure p() begin atomic select nullif(a.v, b.v) from js a join js b on a.v in (b.v, '1'); end", ""),
+];
+
+#[tokio::test]
+async fn implied_operator_of_a_stored_definition_is_not_chosen_by_its_user() {
+    let server = Server::start(Options::verifying_plans());
+    check_cases(&connect(&server).await, IMPLIED_OPERATORS).await;
+}
+
+#[rustfmt::skip]
+const IMPLIED_OPERATORS: &[Case] = &[
+    ("create role app; create role caller; create schema own authorization caller;
+      grant create on schema public to app; set role app;
+      create table a (v json); insert into a values ('1'), ('2'); create table b as select '1'::json v;
+      create function same(json, json) returns bool return $1::text = $2::text;
+      create operator = (leftarg = json, rightarg = json, function = same);
+      create view joined as select v::text from a natural join b;
+      create view compared as select v::text from a where (1, v) = (select 1, v from b);
+      create function counted() returns bigint security definer
+        return (select count(*) from a join b using (v));
+      alter table a enable row level security;
+      create policy p on a using (exists (select from (select a.v) s join b using (v)));
+      grant select on a, b, joined, compared to caller", ""),
+    ("drop operator = (json, json)", "ERROR 2BP01"),
+    ("set role caller; set search_path = own; table public.joined", "1"),
+    ("create function always(json, json) returns bool return true;
+      create operator = (leftarg = json, rightarg = json, function = always)", ""),
+    // Neither operator has a trusted owner.
+    ("table public.joined", "ERROR 42725"),
+    ("reset role; alter operator public.= (json, json) owner to current_user", ""),
+    ("set role caller; table public.joined", "1"),
+    ("table public.compared", "1"),
+    ("table public.a", "1"),
+    ("select public.counted()", "1"),
+    ("create view mine as select from public.a join public.b using (v)", "ERROR 0A000"),
+];
+
+#[tokio::test]
+async fn printed_definitions_can_be_restored_before_the_indexes() {
+    let server = Server::start(Options::verifying_plans());
+    check_cases(&connect(&server).await, RESTORED).await;
+}
+
+#[rustfmt::skip]
+const RESTORED: &[Case] = &[
+    ("create table t (k int, live bool); create function put() returns int begin atomic
+        insert into t values (1, true) on conflict (k) where live do update set k = 2 returning k;
+      end", ""),
+    ("select put()", "ERROR 42P10"),
+    ("create unique index on t (k) where live; select put()", "1"),
+    ("select put()", "2"),
+    ("create view v as with recursive r (n) as (select 1 union all select n from r)
+        cycle n set m to 'Y' default 'N' using p select string_agg(m, '' order by m) from r", ""),
+    ("do $$ begin execute 'create view copied as ' || pg_get_viewdef('v'); end $$; table copied", "NY"),
 ];

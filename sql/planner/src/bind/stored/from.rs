@@ -12,6 +12,7 @@ use super::expressions::{
 };
 use super::notes::{ColumnNote, ItemNote, Origin, Provider};
 use super::numbering::item_number;
+use super::operators::resolve_operator;
 use super::queries::build_query;
 use super::{Builder, unstorable};
 use crate::bind::coerce::composite_fields;
@@ -256,6 +257,10 @@ fn build_join(
         builder.each(pair, |builder, input| {
             build_reference(builder, &input.origin, &input.name, input.ty)
         })?;
+        if let [left, right] = pair.as_slice() {
+            // The tree has no node for the operator, but depends on it.
+            resolve_operator(builder, (&[], "="), Some(left.ty.oid), right.ty.oid)?;
+        }
         let is_computed = matches!(merged.origin, Origin::Column(Provider::Item(item), _) if item == join.location);
         if is_computed && join.alias.is_none() {
             let unconverted = pair.iter().find(|input| input.ty.is_like(merged.ty));

@@ -128,8 +128,6 @@ pub struct Properties {
     /// Whether the definition has a write that nodes can read from its tree only from cluster
     /// version 7.
     pub has_newer_write: bool,
-    /// Whether the syntax found a user-defined operator along the search path.
-    pub has_operator_on_path: bool,
     /// The types that the definition names, and the objects of constants such as `regclass` ones.
     /// Unlike the tree's references, these include built-in objects.
     pub named_objects: BTreeSet<Oid>,
@@ -291,6 +289,7 @@ impl<'a> Context<'a> {
             origin,
             policies: PolicyExpansion::new(true),
             notes: Some(Box::default()),
+            ignores_arbiters: true,
             ..Binder::new(self.view)
         }
     }
@@ -398,7 +397,6 @@ impl<'a> Builder<'a> {
                 && self.properties.functions.iter().any(|one| ascii::variant(one).is_some());
         self.properties.has_newer_sql |=
             self.properties.functions.iter().any(|one| functions::extensions::is_newer(one));
-        self.properties.has_operator_on_path = self.notes.has_operator_on_path;
         let Builder { ranges, fields, references, properties, .. } = self;
         let tree = Tree { root, ranges, fields, references, uses_unicode, label: String::new() };
         BoundDefinition { tree, outputs, properties }

@@ -39,8 +39,6 @@ pub struct Notes {
     /// the number of its syntax node.
     targets: Vec<(String, u32)>,
     pub(super) unqualified: Vec<UnqualifiedName>,
-    /// See [`Properties::has_operator_on_path`](super::Properties::has_operator_on_path).
-    pub(super) has_operator_on_path: bool,
 }
 
 /// Identifies a column or relation in scope by its name and the id of its first plan column.
@@ -193,13 +191,6 @@ pub(in crate::bind) fn note_call(
 ) {
     if let Some(notes) = binder.notes.as_mut().filter(|_| location >= FIRST) {
         notes.calls.entry(location).or_default().push(resolved.clone());
-    }
-}
-
-/// Records an operator that was named without a schema.
-pub(in crate::bind) fn note_operator_on_path(binder: &mut Binder<'_>, operator: Oid) {
-    if let Some(notes) = &mut binder.notes {
-        notes.has_operator_on_path |= operator >= types::oid::FIRST_USER_OID;
     }
 }
 
