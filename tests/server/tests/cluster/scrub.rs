@@ -225,7 +225,8 @@ async fn node_that_cannot_repair_a_file_keeps_it_and_its_id_until_it_has_a_whole
         || (third.log().matches("could not fetch the snapshot").count() > 1).then_some(());
     assert!(poll(LIMIT, has_failed).is_some(), "{}", third.log());
     let only_here = format!("select id from t where id = 900 and v = {VALUE}");
-    assert_eq!(rows(&connect_soon(third).await, &only_here).await, ["900"]);
+    // The misplaced block may have made any row wrong, so the node keeps this one without serving it.
+    assert_eq!(failure(&connect_soon(third).await, &only_here).await, "XX001");
     assert!(!third.data_directory().join("damaged").exists());
 
     flip_bit(&fixture.servers[0], 900);
