@@ -56,7 +56,7 @@ async fn execute(
         if !command.dry_run {
             tracing::warn!(operation = ?command.operation, outcome = ?report.outcome, "{}", report.message);
         }
-        drop(sender.unbounded_send(Line::Report(report)));
+        drop(sender.unbounded_send(Line::Report(Box::new(report))));
     });
     let encode =
         |line| Ok::<_, Infallible>(serde_json::to_string(&line).expect("plain data") + "\n");

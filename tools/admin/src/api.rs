@@ -82,7 +82,7 @@ pub struct RecoveryRequest {
 #[serde(untagged)]
 pub enum Line {
     Progress { progress: String },
-    Report(Report),
+    Report(Box<Report>),
 }
 
 /// One endpoint in the response from [`ENDPOINTS_PATH`].

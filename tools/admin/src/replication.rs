@@ -184,7 +184,7 @@ pub async fn submit(node: impl Into<Client>, command: &Command) -> Result<Report
             while let Some(end) = received.iter().position(|byte| *byte == b'\n') {
                 match serde_json::from_slice(received.drain(..=end).as_slice()).ok()? {
                     Line::Progress { progress } => eprintln!("{progress}"),
-                    Line::Report(report) => return Some(report),
+                    Line::Report(report) => return Some(*report),
                 }
             }
         }
