@@ -160,7 +160,7 @@ features! {
     V7 {
         ClusterAccess: "The cluster stores its access rules and revocations, and passes them to its standbys and archives.",
         IdLeases: "A node assigns transaction ids under a lease, and reports those that may still commit.",
-        BoundBodies: "Stored definitions can have a WITH query that writes, and the other SQL that bodies kept as text.",
+        BoundBodies: "Bound bodies can assign to a part of a column, and have CURRENT OF, COLLATE in ON CONFLICT, or an upsert in WITH.",
         GuardedReplay: "A replay of lost transactions records what it has applied, and sets conflicting transactions aside.",
     }
 }
