@@ -11,6 +11,7 @@ use protocol::transaction::{ConflictClass, SchemaUse};
 use protocol::{Feature, TableId};
 use types::{Oid, SqlResult};
 
+use crate::execution::ddl::awaited_job::AwaitedJob;
 use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::ddl::job_record::{self, Job, State, Task, WorkerName};
 use crate::execution::ddl::row_work::{perform, write_descriptors_as};
@@ -265,13 +266,13 @@ fn object_exists(catalog: &Catalog, job: &Job) -> bool {
 
 /// Cancels a schema change job if it is still running, because the session that started it has
 /// stopped waiting for it. Returns whether the job succeeded before it could be cancelled.
-pub async fn abandon(services: &Arc<Services>, object: Oid) -> SqlResult<bool> {
-    if let Some(job) = job_record::read(services, object)?.filter(|job| job.state == State::Running)
-    {
-        end(&SystemSession::new(services, job.relation)?, job, State::Cancelled).await?;
+pub async fn abandon(services: &Arc<Services>, mut awaited: AwaitedJob) -> SqlResult<bool> {
+    awaited.refresh(services)?;
+    if awaited.job.state == State::Running {
+        let system = SystemSession::new(services, awaited.job.relation)?;
+        end(&system, awaited.job.clone(), State::Cancelled).await?;
+        awaited.refresh(services)?;
     }
-    let tau = services.storage.watermark();
-    let job = job_record::read_at(services, object, tau)?;
-    services.committer.wait_until_past(tau).await;
-    Ok(job.is_some_and(|job| job.state == State::Succeeded))
+    services.committer.wait_until_past(awaited.seen_at).await;
+    Ok(awaited.job.state == State::Succeeded)
 }

@@ -14,8 +14,9 @@ use protocol::transaction::{ConflictClass, SchemaUse};
 use syntax::ast::{AlterTableAction, CreateIndex, IndexBuild, Statement};
 use types::{Datum, Oid, SqlError, SqlResult, SqlType, oid, sqlstate};
 
+use crate::execution::ddl::awaited_job::AwaitedJob;
 use crate::execution::ddl::conflict_errors::changed_concurrently;
-use crate::execution::ddl::job_record::{self, Job, State, Task, wait};
+use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::ddl::rewrite_plan::RewritePlan;
 use crate::execution::ddl::session_dependence::object_needs_session;
 use crate::execution::environment::StatementEnvironment;
@@ -264,11 +265,13 @@ pub async fn run_ddl_online(
     // From here on, the statement may run again only if all its jobs are undone.
     let may_retry = session.cell.may_retry();
     session.cell.set_may_retry(false);
-    let objects: Vec<Oid> = jobs.iter().map(|job| job.object).collect();
-    if let Err(error) = wait_for_jobs(session, objects.clone()).await {
+    let seen_at = session.block.last_commit();
+    let mut awaited =
+        Vec::from_iter(jobs.iter().map(|job| AwaitedJob { job: job.clone(), seen_at }));
+    if let Err(error) = wait_for_jobs(session, &mut awaited).await {
         let mut succeeded = 0;
-        for object in objects {
-            succeeded += usize::from(schema_change::abandon(&session.services, object).await?);
+        for job in awaited {
+            succeeded += usize::from(schema_change::abandon(&session.services, job).await?);
         }
         session.cell.set_may_retry(may_retry && succeeded == 0);
         // A cancel request or a timeout that comes after the change has committed has no effect.
@@ -279,10 +282,16 @@ pub async fn run_ddl_online(
     Ok(tag)
 }
 
-async fn wait_for_jobs(session: &mut Session, objects: Vec<Oid>) -> SqlResult<()> {
+async fn wait_for_jobs(session: &mut Session, awaited: &mut Vec<AwaitedJob>) -> SqlResult<()> {
     let environment = statement_environment(session).await?;
-    let wait_for_all = move || objects.iter().try_for_each(|object| wait(&environment, *object));
-    run_blocking(session, wait_for_all).await
+    let mut jobs = awaited.clone();
+    let wait_for_all = move || {
+        let outcome = jobs.iter_mut().try_for_each(|job| job.wait(&environment));
+        Ok((jobs, outcome))
+    };
+    let (jobs, outcome) = run_blocking(session, wait_for_all).await?;
+    *awaited = jobs;
+    outcome
 }
 
 /// The job's description in `sys.jobs`, as SQL.

@@ -2,9 +2,6 @@
 //! table, and its value is a format byte followed by the serialized job. From cluster version 5 on, a
 //! last byte may follow with the number of attempts.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::{BufMut, Bytes};
 use protocol::Timestamp;
 use protocol::key::{JOB_TABLE, PRIMARY_INDEX, prefix};
@@ -13,13 +10,9 @@ use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::rewrite_plan::RewritePlan;
-use crate::execution::environment::StatementEnvironment;
 use crate::services::Services;
 
 const FORMAT: u8 = 1;
-
-/// The first and the longest interval between two polls of a job.
-const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 
 /// The node process that has claimed a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,32 +191,6 @@ pub fn all_at(services: &Services, tau: Timestamp) -> SqlResult<Vec<Job>> {
 /// The write that deletes the record of a finished job.
 pub fn removal(job: &Job) -> Write {
     Write { key: key(job.object), value: None, class: None }
-}
-
-/// Blocks the thread until the job ends, and returns its result.
-pub fn wait(environment: &StatementEnvironment, object: Oid) -> SqlResult<()> {
-    let services: &Arc<Services> = &environment.services;
-    let (mut pause, mut parked) = (POLL_INTERVALS.0, None);
-    loop {
-        let tau = services.storage.watermark();
-        let Some(job) = read_at(services, object, tau)? else {
-            return Err(SqlError::new(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("job {object} does not exist"),
-            ));
-        };
-        if let Some(outcome) = job.state.outcome() {
-            services.block_on(services.committer.wait_until_past(tau));
-            return outcome;
-        }
-        environment.check_interrupts_now()?;
-        environment.session.resources.threads.stay_parked(&mut parked)?;
-        let ended = tokio::time::timeout(pause, services.jobs.any_ended());
-        // Only a job that ends on this node cuts the pause short. If the awaited job runs on
-        // another node, this loop notices its end by polling.
-        let _ = services.block_on(ended);
-        pause = (pause * 2).min(POLL_INTERVALS.1);
-    }
 }
 
 #[cfg(test)]

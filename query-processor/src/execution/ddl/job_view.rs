@@ -3,8 +3,9 @@
 use catalog::pg_catalog::constraints::{CLASS_CATALOG, CONSTRAINT_CATALOG};
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, IndexState, Relation};
-use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
+use types::{Datum, Oid, Row, SqlResult};
 
+use crate::execution::ddl::awaited_job::{self, AwaitedJob};
 use crate::execution::ddl::job_record::{self, Job, State, Task};
 use crate::execution::environment::StatementEnvironment;
 
@@ -101,24 +102,22 @@ pub fn wait_for_job(
     object: Oid,
     raises: bool,
 ) -> SqlResult<bool> {
-    let read = || job_record::read(&environment.services, object);
-    if !read()?.is_some_and(|job| is_visible(environment, job.relation)) {
+    let seen_at = environment.services.storage.watermark();
+    let job = job_record::read_at(&environment.services, object, seen_at)?;
+    let Some(job) = job.filter(|job| is_visible(environment, job.relation)) else {
         // There is no record if the statement did the work itself, or if the record has expired.
         let mut tables = environment.catalog.relations_holding(object);
         return match tables
             .any(|table| has_valid(table, object) && is_visible(environment, table.oid))
         {
             true => Ok(true),
-            false => Err(SqlError::new(
-                sqlstate::UNDEFINED_OBJECT,
-                format!("job {object} does not exist"),
-            )),
+            false => Err(awaited_job::missing(object)),
         };
-    }
-    let Err(error) = job_record::wait(environment, object) else { return Ok(true) };
+    };
+    let mut awaited = AwaitedJob { job, seen_at };
+    let Err(error) = awaited.wait(environment) else { return Ok(true) };
     // The error may instead be that of the wait, such as a timeout.
-    let failure = read()?.and_then(|job| job.state.outcome()?.err());
-    match !raises && failure.is_some_and(|failure| failure.message() == error.message()) {
+    match !raises && awaited.job.state != State::Running {
         true => Ok(false),
         false => Err(error),
     }

@@ -1,6 +1,7 @@
 //! Applies the result of a DDL statement to a transaction: writes the catalog changes, registers
 //! the conflict checks, and does the work on table rows.
 
+pub(crate) mod awaited_job;
 mod composites;
 pub(crate) mod conflict_errors;
 pub(crate) mod conflicts;
