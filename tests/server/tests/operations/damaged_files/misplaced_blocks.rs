@@ -126,6 +126,10 @@ async fn outdated_block_ends_all_reads_and_its_salvage_warns() {
     let (output, mut copy) = find_and_salvage(server).await;
     assert!(output.contains("outdated without an error"), "{output}");
     let client = restart(&mut copy).await;
-    assert_eq!(rows(&client, "select count(*) from t").await, [ROWS.to_string()]);
+    // The outdated block's own rows are wrong or missing, depending on where its pages begin.
+    let others = format!(
+        "select count(*) from t where n < 200 union all select count(*) from t where n >= {ROWS} - 200"
+    );
+    assert_eq!(rows(&client, &others).await, ["200", "200"]);
     assert_eq!(failure(&client, "delete from t").await, "25006");
 }
