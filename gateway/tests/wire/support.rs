@@ -118,7 +118,7 @@ impl Route for RoundRobin {
 struct Roles;
 
 pub fn verifier(password: &str) -> String {
-    let salted = gen_salted_password(password, b"0123456789abcdef", 4_096);
+    let salted = gen_salted_password(password, b"0123456789abcdef", 4_096).expect("valid count");
     let secret =
         ScramSecret::verifier_from_salted_password(b"0123456789abcdef".to_vec(), salted, 4_096);
     let ScramSecret::Verifier { salt, stored_key, server_key, .. } = secret else { unreachable!() };

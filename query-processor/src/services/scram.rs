@@ -47,7 +47,8 @@ pub fn verifier_with(password: &str, iterations: i64) -> SqlResult<String> {
         ));
     }
     let salt: [u8; SALT_BYTES] = rand::random();
-    let salted = gen_salted_password(password, &salt, iterations);
+    let salted = gen_salted_password(password, &salt, iterations)
+        .map_err(|error| SqlError::new(sqlstate::INTERNAL_ERROR, error.to_string()))?;
     let secret = ScramSecret::verifier_from_salted_password(salt.to_vec(), salted, iterations);
     let ScramSecret::Verifier { salt, iterations, stored_key, server_key } = secret else {
         return Err(SqlError::new(sqlstate::INTERNAL_ERROR, "could not derive a SCRAM verifier"));
