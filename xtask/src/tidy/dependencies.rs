@@ -31,6 +31,8 @@ enum Layer {
     /// the membership and archive crates.
     Replication,
     QueryProcessor,
+    /// The conversions of old data, which may import every part of the server.
+    Migration,
     Client,
     /// The crates that implement subcommands of the `quorate` binary and may import the server's
     /// crates.
@@ -57,6 +59,7 @@ fn layer(folder: &str) -> Option<Layer> {
         "cluster/replication" | "cluster/data-directory" | "cluster/lock-service" => {
             Layer::Replication
         }
+        "cluster/migration" => Layer::Migration,
         "tools/admin" | "tools/blue-green" | "tools/check" | "tools/console" | "tools/demo"
         | "tools/inventory" => Layer::Command,
         "query-processor" => Layer::QueryProcessor,
@@ -95,6 +98,10 @@ fn may_import(importer: Layer, imported: Layer) -> bool {
         Layer::Replication => matches!(imported, Layer::Library | Layer::Role | Layer::Cluster),
         Layer::QueryProcessor => {
             matches!(imported, Layer::Library | Layer::Engine)
+        }
+        Layer::Migration => {
+            let is_binary = matches!(imported, Layer::Node | Layer::Client | Layer::Command);
+            is_product(imported) && !is_binary
         }
         Layer::Node | Layer::Command => is_product(imported) && imported != Layer::Node,
         Layer::Simulation => {

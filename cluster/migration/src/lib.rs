@@ -1,0 +1,9 @@
+//! Converts the data of earlier releases.
+//!
+//! A conversion runs at one of two times:
+//!
+//! - A *local step* changes a node's own files, before they are opened.
+//! - A *job* changes rows or definitions by transactions, after the node has started.
+//!
+//! Each conversion detects its own work, whatever the directory's format, and can be repeated after
+//! a crash. It writes only forms that the previous release reads, so a rollback stays possible.
