@@ -1,4 +1,4 @@
-//! `cargo xtask rolling-upgrade`: builds an earlier release from the git history, and upgrades a
+//! `cargo xtask rolling-upgrade`: builds the previous release from the git history, and upgrades a
 //! cluster from it.
 
 use std::path::{Path, PathBuf};
@@ -6,43 +6,13 @@ use std::process::Command;
 
 use launch::workspace::{cargo, release_program, root, step, target_folder};
 
-/// The releases, newest first.
-#[derive(Clone, Copy, clap::ValueEnum)]
-enum Release {
-    #[value(name = "0.6.0")]
-    V0_6_0,
-    #[value(name = "0.5.0")]
-    V0_5_0,
-    #[value(name = "0.4.0")]
-    V0_4_0,
-    #[value(name = "0.3.0")]
-    V0_3_0,
-    #[value(name = "0.2.0")]
-    V0_2_0,
-    #[value(name = "0.1.0")]
-    V0_1_0,
-}
-
-impl Release {
-    fn commit(self) -> &'static str {
-        match self {
-            Release::V0_6_0 => "fae03810a76eaa62c4fd252b169bfe7003a946ec",
-            Release::V0_5_0 => "17c7f99eb55cadfca6ce049f5f0f457c535ffd15",
-            Release::V0_4_0 => "7d4f4c4b5288895741871cf35611aaeed460d673",
-            Release::V0_3_0 => "bcac4b4a25439bce2f5677ed6bf89296d8d4acd4",
-            Release::V0_2_0 => "4fd209b97b1858b6a96394decdc764f302370105",
-            Release::V0_1_0 => "1cf666c99c2514af0916da09293c88ba596b49bf",
-        }
-    }
-}
+/// The commit of release 0.6.0.
+const PREVIOUS_RELEASE: &str = "fae03810a76eaa62c4fd252b169bfe7003a946ec";
 
 #[derive(clap::Args)]
 pub struct Options {
-    /// The release to upgrade from. It is built once, into target/releases.
-    #[arg(long, value_name = "RELEASE", default_value = "0.6.0")]
-    from: Release,
-    /// Upgrade from this binary instead.
-    #[arg(long, value_name = "PATH", conflicts_with = "from")]
+    /// The binary to upgrade from. Without this option, it is built once, into target/releases.
+    #[arg(long, value_name = "PATH")]
     old_bin: Option<PathBuf>,
     /// The `quorate` binary to test. Without this option, it is built with optimizations.
     #[arg(long, env = "QUORATE_BIN")]
@@ -50,7 +20,7 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
-    let old = options.old_bin.as_deref().map_or_else(|| build(options.from.commit()), existing)?;
+    let old = options.old_bin.as_deref().map_or_else(build_last_release, existing)?;
     let new = options.program.as_deref().map_or_else(release_program, existing)?;
     let mut test = cargo();
     test.args(["run", "--package", "tests", "--example", "rolling_upgrade", "--"]);
@@ -58,7 +28,7 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 pub fn build_last_release() -> Result<PathBuf, String> {
-    build(<Release as clap::ValueEnum>::value_variants()[0].commit())
+    build(PREVIOUS_RELEASE)
 }
 
 /// Makes the path of an existing file absolute, because the test runs with the workspace's root as

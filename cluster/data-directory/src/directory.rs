@@ -541,8 +541,7 @@ pub fn attribute_to_corruption(exit: Exit, path: &Path) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use membership::member::identity::{FORMAT_WITH_HOMES, JoinProgress};
-    use protocol::ClusterVersion;
+    use membership::member::identity::JoinProgress;
 
     use super::*;
 
@@ -601,7 +600,6 @@ mod tests {
             ClusterConfig { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
         let identity = initialize(&path, &config).expect("initialized");
         assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
-        assert_eq!(Identity::at_version(&config, ClusterVersion::V1).format, FORMAT_WITH_HOMES);
         let other = || panic!("the directory is not new any more");
         let directory = waiting.open(&ClusterConfig::default(), other).expect("initialized");
         assert_eq!(directory.identity.home_regions, homes);

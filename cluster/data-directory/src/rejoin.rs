@@ -32,7 +32,6 @@ use exit::{Code, Exit, from_io};
 use journal::recovery::is_absent;
 use membership::transfer::replacement::ask_for_release;
 use membership::{NodeError, NodeRecord, NodeState, Platform};
-use protocol::Feature;
 use runtime::files::SystemFiles;
 use serde::{Deserialize, Serialize};
 use transport::Network;
@@ -218,13 +217,6 @@ fn obstacle(
         nodes.iter().any(|one| one.node == identity.node_id && one.node_addr != options.node_addr);
     if let Some(reason) = reason_to_keep_files(directory) {
         Some(reason)
-    } else if options.has_fixed_certificate
-        && !identity.cluster_version.has(Feature::CertificateSuccession)
-    {
-        Some(
-            "before cluster version 3 it needs a certificate for a new id; create one for an unused id with quorate cert \
-             create-node, and start the node with it at this address, on an empty directory and with --join",
-        )
     } else if options.has_fixed_certificate && has_moved {
         Some(
             "its certificate is valid for a new id only at its previous node address; start it there",

@@ -1,13 +1,12 @@
 //! The small files of a data directory, each with a checksum and a second copy, `NAME.copy`.
 //!
 //! A file's last line, its *trailer*, has a generation number and a checksum of that number, the name
-//! and the contents. Its bits are spaces and tabs, so earlier releases and other programs still read the
-//! file as JSON.
+//! and the contents. Its bits are spaces and tabs, so other programs still read the file as JSON.
 //!
 //! | the file | its copy | in effect |
 //! | --- | --- | --- |
 //! | intact | intact | the higher generation |
-//! | valid, without a trailer | any | the file: an earlier release or another program has written it |
+//! | valid, without a trailer | any | the file: a program that knows no trailer has written it |
 //! | intact | damaged or missing | the file |
 //! | damaged or missing | intact | the copy |
 //! | missing | missing | nothing |
@@ -16,7 +15,7 @@
 //! Reading changes nothing. [`repair`] writes the damaged ones again, once the node has opened.
 //!
 //! The checksum is not a JSON field, because two of the files are arrays. It is not only in the
-//! copy, because a change by an earlier release would then look like damage. Keys, passwords and
+//! copy, because a change by such a program would then look like damage. Keys, passwords and
 //! `pg_hba.conf` have no copy: a node would undo an operator's edit, or bring back a deleted secret.
 
 use std::io::ErrorKind;
@@ -92,7 +91,7 @@ struct Current {
     generation: u64,
     contents: Vec<u8>,
     is_stored_twice: bool,
-    /// Set only for what neither a crash nor an earlier release can cause.
+    /// Set only for what neither a crash nor a write without a trailer can cause.
     damage: Option<String>,
 }
 

@@ -7,3 +7,9 @@
 //!
 //! Each conversion detects its own work, whatever the directory's format, and can be repeated after
 //! a crash. It writes only forms that the previous release reads, so a rollback stays possible.
+//!
+//! [`directory`] is the local step that raises the cluster version, and [`guard`] keeps out the
+//! nodes that have not taken it.
+
+pub mod directory;
+pub mod guard;

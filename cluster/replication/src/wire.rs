@@ -74,6 +74,7 @@ impl Description {
     /// Fails if the primary already has the maximum number of standbys, or if its cluster version
     /// is incompatible with this binary.
     pub fn check_admits(&self) -> Result<()> {
+        check_not_older("primary", self.version)?;
         check_versions(self.version, ClusterVersion::LATEST)?;
         if self.clusters.len() > MAX_STANDBYS { Err(too_many_standbys()) } else { Ok(()) }
     }
@@ -92,6 +93,20 @@ pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Resu
         )));
     }
     Ok(())
+}
+
+/// Fails if the other cluster, which is this one's `role`, runs below the oldest version of this binary.
+///
+/// Summaries are still exchanged with such a cluster, because a replaced primary must learn of its
+/// successor.
+pub fn check_not_older(role: &str, active: ClusterVersion) -> Result<()> {
+    if active >= ClusterVersion::OLDEST {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "incompatible version: the {role} is at cluster version {active}, but at least {} is needed; upgrade the {role}",
+        ClusterVersion::OLDEST
+    )))
 }
 
 /// The request with which a standby opens a stream from the primary.

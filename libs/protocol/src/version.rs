@@ -2,7 +2,7 @@
 //!
 //! A binary supports the versions from [`ClusterVersion::OLDEST`] to [`ClusterVersion::LATEST`].
 //! The cluster's *active* version rises only after every node runs a binary that supports the new
-//! one, and it never falls.
+//! one, and it never falls. The `migration` crate raises a data directory that is below the oldest.
 //!
 //! - Code that writes or sends a new format first checks for its [`Feature`].
 //! - Code that reads or receives a format never checks, because nodes learn of a new version at
@@ -37,8 +37,8 @@ impl ClusterVersion {
     /// The formats and messages that release 0.7.0 adds.
     pub const V7: ClusterVersion = ClusterVersion(7);
 
-    /// The oldest version this binary can run at.
-    pub const OLDEST: ClusterVersion = ClusterVersion::V1;
+    /// The oldest version this binary can run at: the newest one of the previous release.
+    pub const OLDEST: ClusterVersion = ClusterVersion::V6;
     /// The newest version this binary can run at. New clusters start here.
     pub const LATEST: ClusterVersion = ClusterVersion::V7;
 
@@ -49,9 +49,9 @@ impl ClusterVersion {
 }
 
 impl Default for ClusterVersion {
-    /// A record or message without a version field comes from the first release.
+    /// The version of a record without that field. It is below every version that can run.
     fn default() -> ClusterVersion {
-        ClusterVersion::V1
+        Self(1)
     }
 }
 
@@ -97,12 +97,12 @@ mod tests {
 
     #[test]
     fn active_cluster_version_is_shared_and_never_falls() {
-        let active = ActiveVersion::new(ClusterVersion::V1);
+        let active = ActiveVersion::new(ClusterVersion::OLDEST);
         let clone = active.clone();
-        assert!(!clone.has(Feature::LockLog));
-        active.advance(ClusterVersion::V2);
-        active.advance(ClusterVersion::V1);
-        assert_eq!(clone.get(), ClusterVersion::V2);
-        assert!(clone.has(Feature::LockLog) && !clone.has(Feature::Pages));
+        assert!(!clone.has(Feature::ClusterAccess));
+        active.advance(ClusterVersion::LATEST);
+        active.advance(ClusterVersion::OLDEST);
+        assert_eq!(clone.get(), ClusterVersion::LATEST);
+        assert!(clone.has(Feature::ClusterAccess));
     }
 }

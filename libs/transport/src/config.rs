@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::addresses::LastAddresses;
 use crate::certificates::{CertificateStore, certified_id};
 use crate::hello::Identity;
+use crate::older_peers::OlderPeers;
 
 /// A traffic class. Each has its own connection, to avoid head-of-line blocking between classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -56,9 +57,13 @@ impl Class {
 
 /// Protocol versions that this program understands.
 pub const VERSION_OLDEST: u16 = 1;
-pub const VERSION_NEWEST: u16 = 2;
+pub const VERSION_NEWEST: u16 = 3;
 /// The first protocol version with compressed segments, and with windows above [`WINDOW_BYTES`].
 pub(crate) const VERSION_FOR_DISTANCE: u16 = 2;
+
+/// The first protocol version whose nodes never run below `ClusterVersion::OLDEST`. Its frames are
+/// those of the version before.
+pub(crate) const VERSION_WITH_GUARD: u16 = 3;
 
 /// The maximum number of requests in flight on one connection.
 pub const REQUESTS_MAX: usize = 4096;
@@ -130,6 +135,7 @@ pub struct TransportConfig {
     pub address_overrides: HashMap<String, String>,
     pub last_addresses: LastAddresses,
     pub decommissioned: Arc<DecommissionedNodes>,
+    pub older_peers: Arc<OlderPeers>,
     /// Holds the random number by which this node announces that it is about to create a cluster.
     /// Until the node has a cluster, it sends this number to other starting nodes that probe its
     /// address. The number distinguishes nodes that try to create a cluster at the same time.
@@ -210,6 +216,7 @@ impl TransportConfig {
             address_overrides: HashMap::new(),
             last_addresses: LastAddresses::default(),
             decommissioned: Arc::default(),
+            older_peers: Arc::default(),
             claim: Arc::default(),
             remote_sockets: None,
         }

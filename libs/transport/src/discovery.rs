@@ -111,9 +111,8 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
     answer.unwrap_or_else(|_| Presence::Unknown("it did not answer in time".to_owned()))
 }
 
-/// While this node waits to join a cluster, answers the probes of other starting nodes. It rejects
-/// every handshake with `NoCluster` until the future is dropped. The cluster id in `config` must be
-/// zero.
+/// Answers handshakes before the node's network has started, and closes each connection. If the
+/// cluster id in `config` is zero, as while the node waits to join, the answer is `NoCluster`.
 pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {

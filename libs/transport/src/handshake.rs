@@ -380,6 +380,17 @@ async fn receive_hello(
         let reason = format!("the certificate of node {} is that of a removed node", hello.from);
         reply = HelloReply::Rejected { code: RejectCode::Certificate, reason };
     }
+    if let HelloReply::Accepted { version, .. } = reply
+        && !hello.is_from_non_member()
+        && !config.older_peers.admits(hello.from, version)
+    {
+        let reason = format!(
+            "node {} has not reported cluster version {}; start it with the binary of the other nodes",
+            hello.from,
+            protocol::ClusterVersion::OLDEST
+        );
+        reply = HelloReply::Rejected { code: RejectCode::Version, reason };
+    }
     io.write_all(&reply.encode()).await.map_err(failed)?;
     io.flush().await.map_err(failed)?;
     match reply {

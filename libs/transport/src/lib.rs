@@ -14,6 +14,7 @@
 //!   implements the same interface with function calls.
 //! - [`RemoteLink`] is a connection to a node of another cluster, for standbys.
 //! - [`addresses`] tries the addresses of a host name, and remembers the one that worked.
+//! - [`older_peers`] keeps out the members whose cluster version is too old.
 //! - [`sockets`] lets a simulated network replace TCP.
 //! - `link` runs one connection, [`frame`] and [`hello`] define its wire format, and
 //!   [`certificates`] authenticates peers.
@@ -53,6 +54,7 @@ pub mod hello;
 pub mod in_process;
 mod link;
 pub mod network;
+pub mod older_peers;
 mod outbox;
 mod probing;
 mod progress;

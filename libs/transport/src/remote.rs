@@ -22,7 +22,8 @@ use crate::stream::Stream;
 #[derive(Clone)]
 pub struct RemoteLink(Arc<Open>);
 
-struct Open(Arc<Link>);
+/// The link, and its protocol version.
+struct Open(Arc<Link>, u16);
 
 impl Drop for Open {
     fn drop(&mut self) {
@@ -55,7 +56,12 @@ impl RemoteLink {
         let link =
             Link::new(established.class, true, caller, Services::default(), Timeouts::of(&config));
         runtime::spawn(link.clone().run(established.io, BytesMut::new()));
-        Ok(RemoteLink(Arc::new(Open(link))))
+        Ok(RemoteLink(Arc::new(Open(link, established.version))))
+    }
+
+    /// Whether the peer may run below `ClusterVersion::OLDEST`.
+    pub fn may_be_older(&self) -> bool {
+        self.0.1 < crate::config::VERSION_WITH_GUARD
     }
 
     pub fn is_closed(&self) -> bool {

@@ -99,6 +99,17 @@ pub fn security(options: &StartOptions) -> Result<Security, Exit> {
     Ok(Security::Tls(store))
 }
 
+/// Like [`security`], but first replaces a missing or expired certificate if the node can do that.
+fn renewed_security(options: &StartOptions, node: u32) -> Result<Security, Exit> {
+    let is_valid = || {
+        Chain::read(&certificate_folder(options)).is_ok_and(|chain| chain.own.seconds_left() > 0)
+    };
+    if !options.insecure && options.ca_dir.is_some() && !is_valid() {
+        ensure_certificate(options, node.into())?;
+    }
+    security(options)
+}
+
 /// Locks the data directory and, if it is new, initializes a cluster or asks to join one.
 pub async fn open_directory(
     options: &StartOptions,
@@ -128,6 +139,9 @@ pub async fn open_directory(
     };
     let original = directory.identity.cluster_id;
     copies::examine(&mut directory, &request.node_addr)?;
+    let node = directory.identity.node_id;
+    let credentials = || renewed_security(options, node);
+    migration::directory::raise(&mut directory, listener, &options.reach, credentials).await?;
     if directory.provenance == Provenance::Copy {
         tracing::warn!(%original, "{}", replication::COPY_ADVICE);
     }
@@ -220,7 +234,7 @@ async fn join_if_new(
         transport: &transport,
     };
     let may_create = known.is_none() && !has_old_id && request.role == Role::Full;
-    let admitted = join::request_admission(&addresses, &request, &security, None, || false);
+    let admitted = admission_to_current_cluster(&addresses, &request, &security);
     let admission = tokio::select! {
         never = answer_while_waiting(transport.clone(), listener) => match never {},
         never = keep_current(&source, &security) => match never {},
@@ -236,6 +250,20 @@ async fn join_if_new(
         let message =
             format!("{path} belongs to cluster {own}, but --join points to cluster {other}");
         return Err(Exit::new(Code::DataDirectory, message));
+    }
+    Ok(admission)
+}
+
+/// Asks to join the cluster at `addresses`. Fails if its cluster version is too old for this binary.
+async fn admission_to_current_cluster(
+    addresses: &[String],
+    request: &JoinRequest,
+    security: &Security,
+) -> Result<Option<Admission>, Exit> {
+    migration::guard::check_cluster(&join::transport_config(request, security), addresses).await?;
+    let admission = join::request_admission(addresses, request, security, None, || false).await?;
+    if let Some(admission) = &admission {
+        migration::guard::check_admission(admission.identity())?;
     }
     Ok(admission)
 }

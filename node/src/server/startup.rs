@@ -15,6 +15,7 @@ use exit::{Code, Exit};
 use membership::member::{ClockSource, MemberConfig, Opened};
 use membership::transfer::join::{Admission, JoinRequest};
 use membership::{Member, NodeError, NodeState, Platform, Role};
+use migration::guard::older_peers;
 use query_processor::Shortcut;
 use storage::{DiskOptions, PageOptions, StorageOptions};
 use tokio::signal::unix::SignalKind;
@@ -56,7 +57,7 @@ impl Server {
         backup::update_clone_key(&options, &directory).await?;
         let prometheus = http::install_metrics()?;
         let audit = OpenAuditLog::open(&options, directory.identity.node_id)?;
-        let (transport, access) = configure_security(&options, &directory, &audit)?;
+        let (transport, access) = configure_security(&options, &directory, &admission, &audit)?;
         let space = Arc::new(SpaceGuard::new(directory.path.clone(), options.disk_reserve));
         let rpc = transport::Services::default();
         let network = Network::start(transport.clone(), listeners.nodes, rpc.clone())
@@ -255,6 +256,7 @@ async fn open_member(
 fn configure_security(
     options: &StartOptions,
     directory: &DataDirectory,
+    admission: &Option<Admission>,
     audit: &OpenAuditLog,
 ) -> Result<(TransportConfig, Arc<Access>), Exit> {
     let (cluster, node) = (directory.identity.cluster_id, directory.identity.node_id);
@@ -266,6 +268,7 @@ fn configure_security(
     runtime::spawn(access::reload_on_hangups(access.clone(), signals(SignalKind::hangup())?));
     let transport = TransportConfig {
         address_overrides: options.reach.iter().cloned().collect(),
+        older_peers: older_peers(directory, admission.as_ref().map_or(&[], Admission::nodes)),
         last_addresses: data_directory::last_addresses::open(directory),
         ..TransportConfig::new(*cluster.as_bytes(), node.into(), security)
     };

@@ -25,6 +25,9 @@ use crate::wait::{poll, poll_async};
 pub const LATEST_VERSION: u32 = 7;
 /// The `format` in `quorate.json` at that version.
 pub const LATEST_FORMAT: u32 = 10;
+/// The oldest cluster version at which the program runs, and its format.
+pub const OLDEST_VERSION: u32 = 6;
+pub const OLDEST_FORMAT: u32 = 9;
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// The pause between connection attempts and between transfers. Without it, the client would take a

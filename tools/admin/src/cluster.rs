@@ -2,14 +2,15 @@
 //! progress.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use exit::{Code, Exit};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use membership::{Command, Divide, PlacementMode};
+use membership::{Command, Divide, Identity, PlacementMode};
+use protocol::ClusterVersion;
 use serde::Serialize;
 use tokio::time::Instant;
 use units::parse_duration;
@@ -174,6 +175,9 @@ impl ClusterChange {
                 return run_upgrade(&target, UpgradeCommand::Hold).await;
             }
             ClusterChange::Finalize(target) => {
+                if let Some(path) = target.node.data_dir().filter(|path| is_held_too_low(path)) {
+                    return end_hold(path);
+                }
                 return run_upgrade(&target, UpgradeCommand::Finalize).await;
             }
             ClusterChange::ClearLostCommits(target) => (Command::ClearLostCommits, target),
@@ -312,6 +316,21 @@ fn pending_work_with_causes(command: &Command, document: &StatusDocument) -> Vec
 #[expect(clippy::print_stdout, reason = "progress is this command's output")]
 pub(super) fn print(line: &str) {
     println!("{line}");
+}
+
+/// Whether the directory's node is stopped, and has a hold with which this binary cannot start it.
+fn is_held_too_low(path: &Path) -> bool {
+    let is_too_low =
+        |one: Identity| one.hold_version && one.cluster_version < ClusterVersion::OLDEST;
+    data_directory::running(path).is_none()
+        && data_directory::identity(path).is_some_and(is_too_low)
+}
+
+fn end_hold(path: &Path) -> Result<(), Exit> {
+    let _lock = crate::copies::lock_any(path)?;
+    data_directory::update(path, |identity| identity.hold_version = false)?;
+    print("the hold has ended; the node's next start with this binary raises its cluster version");
+    Ok(())
 }
 
 async fn run_upgrade(target: &Target, command: UpgradeCommand) -> Result<(), Exit> {

@@ -62,9 +62,9 @@ struct PreviewRequest {
 #[derive(Serialize, Deserialize)]
 struct SurvivorState {
     survey: Survey,
-    /// The held slots if they are adjacent, and otherwise none. Older binaries know only this field.
+    /// The held slots if they are adjacent, and otherwise none.
     rows: StorageShard,
-    /// The held slots, if `rows` cannot describe them. That happens only from cluster version 3 on.
+    /// The held slots, if `rows` cannot describe them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     slots: Option<SlotSet>,
     /// For each journal, the position up to which the node's storage has applied it. Both this

@@ -4,8 +4,8 @@
 //! Any node can coordinate, and every step can be repeated:
 //!
 //! 1. Ask all nodes which version they support.
-//! 2. *Prepare* each: it marks its data directory, which older binaries then refuse, and stops
-//!    admitting older binaries.
+//! 2. *Prepare* each: it marks its data directory, which the previous release then refuses, and
+//!    lets no node of that release join.
 //! 3. Commit a transaction that checks that no other node has joined meanwhile. Joins conflict with
 //!    it.
 //! 4. *Activate* each: it stores the version and starts using the new formats.
@@ -51,9 +51,9 @@ pub enum Request {
 /// supports, the version that it has prepared to activate, and its active version.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NodeVersion {
-    supported: ClusterVersion,
+    pub supported: ClusterVersion,
     prepared: ClusterVersion,
-    active: ClusterVersion,
+    pub active: ClusterVersion,
     is_ready: bool,
     /// How long all nodes must have been ready before the new cluster version is activated
     /// (finalized) automatically. `None` if automatic finalization is turned off on this node.
@@ -91,7 +91,7 @@ fn all_support(answers: &Answers) -> Result<Vec<(u32, NodeVersion)>, String> {
         }
         Ok(version) if !version.is_ready => Err(format!("node {node} is starting")),
         Ok(version) => Ok((*node, *version)),
-        Err(reason) => Err(format!("node {node} is down or runs an older binary ({reason})")),
+        Err(reason) => Err(format!("node {node} is down ({reason})")),
     };
     answers.iter().map(check).collect()
 }

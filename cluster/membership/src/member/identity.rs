@@ -11,13 +11,9 @@ use uuid::Uuid;
 
 use crate::Role;
 
-/// The data directory's format number at cluster version 1. From cluster version 2 on, the format
-/// number is this constant plus the version.
+/// The lowest format number of a data directory, and the format that a join request names. A
+/// directory gets this number plus its cluster version.
 pub const FORMAT: u32 = 3;
-/// The data directory's format number at cluster version 1, if the cluster has home regions
-/// (regions with a shard of their own). Binaries that do not support home regions refuse this
-/// number. They would otherwise look for rows in the wrong journals.
-pub const FORMAT_WITH_HOMES: u32 = 4;
 pub const NEWEST_FORMAT: u32 = FORMAT + ClusterVersion::LATEST.0;
 
 /// The contents of `quorate.json`.
@@ -62,9 +58,13 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_nodes: BTreeSet<u32>,
     /// Whether the node has joined or resynced, and may still lack some of its slots. It is not ready
-    /// until it has gained them. Set only from cluster version 3 on.
+    /// until it has gained them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub may_lack_slots: bool,
+    /// Whether the directory has reached [`ClusterVersion::OLDEST`] by itself, without a finalization.
+    /// Other members may then still be below that version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub may_have_older_peers: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -101,9 +101,9 @@ impl Identity {
     /// The identity of the first node of a new cluster that starts at the cluster version
     /// `version`.
     pub fn at_version(config: &ClusterConfig, version: ClusterVersion) -> Identity {
-        let mut identity = Identity {
+        Identity {
             product: "quorate".to_owned(),
-            format: if config.home_regions.is_empty() { FORMAT } else { FORMAT_WITH_HOMES },
+            format: FORMAT + version.0,
             cluster_id: Uuid::new_v4(),
             node_id: 1,
             adjudicators: config.adjudicators.unwrap_or(4),
@@ -113,20 +113,19 @@ impl Identity {
             role: Role::Full,
             share: StorageShard::ALL,
             gone: false,
-            cluster_version: ClusterVersion::V1,
+            cluster_version: version,
             hold_version: false,
             standby_of: None,
             lost_nodes: BTreeSet::new(),
             may_lack_slots: false,
-        };
-        identity.activate(version);
-        identity
+            may_have_older_peers: false,
+        }
     }
 
     /// The cluster version that this node has prepared for, as encoded in `format`. A binary must
     /// support this version to open the data directory.
     pub fn prepared_version(&self) -> ClusterVersion {
-        ClusterVersion(self.format.saturating_sub(FORMAT)).max(ClusterVersion::V1)
+        ClusterVersion(self.format.saturating_sub(FORMAT))
     }
 
     /// Prepares for the cluster version `version` by raising the data directory's format number, so
@@ -141,6 +140,7 @@ impl Identity {
         self.prepare(version);
         self.cluster_version = self.cluster_version.max(version);
         self.hold_version = false;
+        self.may_have_older_peers &= version <= ClusterVersion::OLDEST;
     }
 
     pub fn shards(&self) -> ShardMap {

@@ -44,8 +44,11 @@ struct CachedNode {
 /// Loads the locally cached copy of the membership table. A missing or damaged cache counts as
 /// empty, because the table itself is authoritative.
 pub fn load_cache(platform: &dyn Platform) -> Vec<NodeRecord> {
-    let Some(text) = platform.load_address_cache() else { return Vec::new() };
-    match serde_json::from_slice::<Vec<CachedNode>>(&text) {
+    platform.load_address_cache().map(|text| parse_cache(&text)).unwrap_or_default()
+}
+
+pub fn parse_cache(text: &[u8]) -> Vec<NodeRecord> {
+    match serde_json::from_slice::<Vec<CachedNode>>(text) {
         Ok(all) => all
             .into_iter()
             .map(|CachedNode { record, role, state }| NodeRecord { role, state, ..record })

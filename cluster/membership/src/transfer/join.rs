@@ -134,6 +134,11 @@ impl Admission {
         &self.identity
     }
 
+    /// The members at the time of the admission.
+    pub fn nodes(&self) -> &[NodeRecord] {
+        &self.nodes
+    }
+
     /// Fills this node's storage with a storage snapshot from a member, unless the node has a
     /// [`Folder::CompleteSnapshot`]. Then records in the node's identity that the join is complete, and
     /// returns the updated identity.

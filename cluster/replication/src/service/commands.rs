@@ -186,6 +186,7 @@ impl Run<'_> {
                 }
                 other => other,
             })?;
+        crate::wire::check_not_older("primary", primary.active_version)?;
         check_versions(primary.active_version, protocol::ClusterVersion::LATEST)?;
         check_versions(service.active_version(), primary.supported_version)?;
         let is_resumed = record.state.request_deadline().is_some();

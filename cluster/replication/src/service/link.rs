@@ -87,6 +87,15 @@ pub(super) async fn subscribe(
     timeout: Duration,
 ) -> Result<Subscribed> {
     let connection = connect(config, addresses, first).await?;
+    if connection.may_be_older() {
+        let reply = connection.request(wire::to_json(&Request::Describe), REQUEST_TIMEOUT).await;
+        let described =
+            wire::from_json::<Result<Description>>(&reply.map_err(Error::unavailable)?)?;
+        // A node that cannot describe its cluster refuses the stream too, with the reason.
+        if let Ok(description) = described {
+            wire::check_not_older("primary", description.version)?;
+        }
+    }
     let stream = connection.open(wire::to_json(subscription)).map_err(Error::unavailable)?;
     let inbox = Inbox::new(stream.receiver, timeout);
     Ok(Subscribed { sender: stream.sender, inbox, _connection: connection })

@@ -45,6 +45,8 @@ impl Replication {
             if !self.record().is_some_and(|record| record.others().any(|one| one == header.from)) {
                 return Err(Error::unavailable("the primary has not admitted this standby"));
             }
+            let standby = self.memory.lock().peers.get(header.from).map(|one| one.active_version);
+            standby.map_or(Ok(()), |active| wire::check_not_older("standby", active))?;
             match &subscription {
                 Subscription::Commits { header, from, until } => {
                     self.send_commits(&mut sender, header, from, *until).await

@@ -28,6 +28,7 @@ use crate::config::{Class, Security};
 use crate::error::Refusal;
 use crate::handshake::{self, Established};
 use crate::link::Link;
+use crate::older_peers;
 use crate::probing::Probing;
 use crate::service::Caller;
 
@@ -346,7 +347,7 @@ impl Dialer {
         let Peer { node, class, .. } = *self.peer;
         let address = self.network.address_of(node).map_err(|refusal| refusal.to_string())?;
         let dialed = handshake::dial(config, sockets.as_ref(), &address, node, class).await;
-        dialed.map_err(|failure| failure.to_string())
+        older_peers::admit(config, dialed.map_err(|failure| failure.to_string())?).await
     }
 
     async fn pause(&self, probes: u32) {

@@ -26,6 +26,7 @@ use crate::config::Class;
 use crate::error::Refusal;
 use crate::handshake::{self, Established};
 use crate::link::Link;
+use crate::older_peers;
 use crate::service::{Caller, Service};
 use crate::sockets::Io;
 use crate::stream::Stream;
@@ -56,7 +57,8 @@ pub(super) async fn dial(
         runtime::spawn(splice(stream, Box::new(far)));
         handshake::handshake_as_dialer(&network.config, Box::new(near), target, class).await.ok()
     };
-    Some((timeout(network.config.handshake_timeout, connecting).await.ok()??, relay))
+    let established = timeout(network.config.handshake_timeout, connecting).await.ok()??;
+    Some((older_peers::admit(&network.config, established).await.ok()?, relay))
 }
 
 async fn find(network: &Arc<Inner>, target: u64) -> Option<u64> {

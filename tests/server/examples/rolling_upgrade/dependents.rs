@@ -1,5 +1,5 @@
 //! A backup, a clone and a standby that the old release begins, and that must continue through the
-//! upgrade and the conversion to pages.
+//! upgrade.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -43,7 +43,6 @@ impl Dependents {
         let mut clone = Server::prepare(old_options(old));
         run_old(old, &clone, &["clone", "--archive", &archive, "--to", SNAPSHOT]);
         clone.restart();
-        // The clone's own changes must be large enough to be converted in the background.
         execute(&clone, "update ballast set n = -n where n % 3 = 0").await;
         execute(&clone, "delete from ballast where n % 7 = 0").await;
         let in_clone = copies::digest(&clone).await;
@@ -62,7 +61,7 @@ impl Dependents {
         self.standby.upgrade();
     }
 
-    /// Finalizes the standby, and upgrades and finalizes the clone. Both then convert their rows.
+    /// Finalizes the standby, and upgrades and finalizes the clone.
     pub async fn finalize(&mut self) {
         finalize_alone(&self.standby);
         self.clone.upgrade();
@@ -87,7 +86,7 @@ impl Dependents {
         self.clone.kill();
         *self.clone.options_mut() = Options::default();
         self.clone.restart();
-        assert_eq!(copies::digest(&self.clone).await, self.in_clone, "the converted clone");
+        assert_eq!(copies::digest(&self.clone).await, self.in_clone, "the restarted clone");
         execute(&self.clone, "update ballast set n = n + 1").await;
         assert_intact(&self.clone);
         println!("the standby and a restore equal the cluster; the clone has kept its rows");

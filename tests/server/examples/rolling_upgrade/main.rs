@@ -31,13 +31,11 @@ use self::locking::Locking;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause before each transfer, which lets ten nodes share a small machine.
 const PACE: Option<Duration> = Some(Duration::from_millis(250));
-/// 12 MB of rows in all slots, so that their conversion and their moves take many steps.
+/// 12 MB of rows in all slots, so that their moves take many steps.
 const BALLAST: &str = "create table ballast (id bigint primary key, n int, pad text);
     insert into ballast select i * 4096, i, repeat(md5(i::text), 125) from generate_series(1, 3000) i";
 const INTACT_BALLAST: &str =
     "select count(*), sum(n) from ballast where pad = repeat(md5(n::text), 125)";
-/// The cluster version from which rows are stored in pages, and tables can be published.
-const VERSION_WITH_PAGES: u64 = 3;
 const EXIT_DATA_DIRECTORY: i32 = 6;
 
 struct Cluster {
@@ -47,10 +45,8 @@ struct Cluster {
     next_transfer: Arc<AtomicU64>,
     transfers: Vec<i64>,
     migrations: usize,
-    /// `None` if the old release has no standbys.
-    dependents: Option<Dependents>,
-    /// `None` if the old release has no publications.
-    locking: Option<Locking>,
+    dependents: Dependents,
+    locking: Locking,
 }
 
 #[tokio::main]
@@ -63,7 +59,7 @@ async fn main() {
     }
     let after = version(&cluster.servers[0], "supported");
     println!("cluster version {before} before the upgrade, {after} after it");
-    cluster.dependents.iter_mut().for_each(Dependents::upgrade_standby);
+    cluster.dependents.upgrade_standby();
     cluster.restart(0, Some(&old)).await;
     if before == after {
         return without_new_version(cluster, &old).await;
@@ -72,11 +68,8 @@ async fn main() {
     cluster.restart(0, None).await;
     assert!(cluster.servers.iter().all(|one| version(one, "active") == before), "finalized early");
     cluster.finalize().await;
-    if let Some(dependents) = &mut cluster.dependents {
-        dependents.finalize().await;
-    }
+    cluster.dependents.finalize().await;
     cluster.scale_out().await;
-    cluster.servers[..3].iter().filter(|_| before < VERSION_WITH_PAGES).for_each(await_pages);
     let mut servers = cluster.verify().await;
     servers[0].stop();
     servers[0].options_mut().program = Some(old);
@@ -96,11 +89,10 @@ async fn without_new_version(mut cluster: Cluster, old: &Path) {
     cluster.verify().await;
 }
 
-/// The `active` or `supported` cluster version. Release 0.1.0 reports neither.
+/// The `active` or `supported` cluster version.
 fn version(server: &Server, field: &str) -> u64 {
     let status = forming::status(server);
-    assert!(status.is_object(), "the node does not answer");
-    status["cluster_version"][field].as_u64().unwrap_or(1)
+    status["cluster_version"][field].as_u64().expect("the node answers")
 }
 
 fn old_options(old: &Path) -> Options {
@@ -108,7 +100,7 @@ fn old_options(old: &Path) -> Options {
         program: Some(old.to_owned()),
         environment: vec![
             ("QUORATE_FINALIZE_AFTER".into(), "never".into()),
-            ("QUORATE_LOG".into(), "warn,openraft=error,storage=info".into()),
+            ("QUORATE_LOG".into(), "warn,openraft=error".into()),
         ],
         ..Options::default()
     }
@@ -118,18 +110,9 @@ fn try_finalize(server: &Server) -> bool {
     command::run(&server.data_directory(), &["cluster", "finalize"]).code == Some(0)
 }
 
-fn await_pages(server: &Server) {
-    let has_pages = || server.log().contains("storage has converted its rows to pages");
-    poll(TIMEOUT, || has_pages().then_some(())).expect("the rows are converted");
-}
-
 /// Finalizes the upgrade of a cluster that has one node.
 fn finalize_alone(server: &Server) {
-    let converts = version(server, "active") < VERSION_WITH_PAGES;
     poll(TIMEOUT, || try_finalize(server).then_some(())).expect("the version is finalized");
-    if converts {
-        await_pages(server);
-    }
 }
 
 impl Cluster {
@@ -140,23 +123,14 @@ impl Cluster {
         execute(&servers[0], pgbench::ROWS).await;
         execute(&servers[0], "create table migrated (id serial primary key)").await;
         execute(&servers[0], BALLAST).await;
-        let subscriber = match version(&servers[0], "active") >= VERSION_WITH_PAGES {
-            true => Some(Locking::prepare(&servers[0]).await),
-            false => None,
-        };
-        let dependents = match version(&servers[0], "active") {
-            1 => None,
-            _ => Some(Dependents::start(old, &servers[0]).await),
-        };
+        let subscriber = Locking::prepare(&servers[0]).await;
+        let dependents = Dependents::start(old, &servers[0]).await;
         let next_transfer = Arc::new(AtomicU64::new(1));
         let mut loads = Vec::new();
         for server in &servers {
             loads.push(Load::start_paced(&[server], &next_transfer, PACE).await);
         }
-        let locking = match subscriber {
-            Some(subscriber) => Some(Locking::start(&servers, subscriber).await),
-            None => None,
-        };
+        let locking = Locking::start(&servers, subscriber).await;
         let pgbenches = servers.iter().map(Pgbench::start).collect();
         let mut cluster = Cluster {
             servers,
@@ -178,18 +152,14 @@ impl Cluster {
         // connected, only other nodes have been restarted.
         let unharmed = self.replace_load(index).await;
         self.transfers.extend(unharmed.end_without_errors().await);
-        if let Some(locking) = &mut self.locking {
-            locking.close(index).await;
-        }
+        self.locking.close(index).await;
         let (server, begun) = (&mut self.servers[index], Instant::now());
         assert!(server.stop().success());
         server.options_mut().program = old.map(Path::to_owned);
         server.restart();
         let step = if old.is_some() { "rolled back" } else { "upgraded" };
         println!("node {} {step}: ready after {} ms", index + 1, begun.elapsed().as_millis());
-        if let Some(locking) = &mut self.locking {
-            locking.open(server, index).await;
-        }
+        self.locking.open(server, index).await;
         self.replace_load(index).await.end(&mut self.transfers).await;
         self.exercise().await;
     }
@@ -214,9 +184,7 @@ impl Cluster {
             if let Some(pgbench) = self.pgbenches.get(index) {
                 pgbench.progress();
             }
-            if let Some(locking) = &self.locking {
-                locking.check(server).await;
-            }
+            self.locking.check(server).await;
         }
     }
 
@@ -250,9 +218,7 @@ impl Cluster {
         for load in self.loads {
             self.transfers.extend(load.end_without_errors().await);
         }
-        if let Some(locking) = self.locking {
-            locking.verify(&self.servers[0]).await;
-        }
+        self.locking.verify(&self.servers[0]).await;
         let runs: Vec<_> = self.pgbenches.into_iter().flat_map(Pgbench::stop).collect();
         for server in &self.servers {
             let found = bank::violations(server, &self.transfers).await;
@@ -268,9 +234,7 @@ impl Cluster {
             self.transfers.len(),
             self.migrations
         );
-        if let Some(dependents) = self.dependents {
-            dependents.verify(&self.servers[0]).await;
-        }
+        self.dependents.verify(&self.servers[0]).await;
         self.servers
     }
 }

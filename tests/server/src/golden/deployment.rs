@@ -161,7 +161,8 @@ impl Deployment {
     pub fn resume<const N: usize>(&mut self, archive: &str, names: [&str; N]) -> [Server; N] {
         extract(archive, self.folder.path(), &[]);
         self.manifest = read_manifest(self.folder.path());
-        let mut servers = self.spawn_at(names, free_writer_address);
+        let mut servers = self.place_at(names, free_writer_address);
+        servers.iter_mut().for_each(Server::spawn);
         for (name, server) in names.into_iter().zip(&servers) {
             self.manifest["nodes"][name]["address"] = json!(server.node_address());
         }
@@ -187,10 +188,17 @@ impl Deployment {
 
     /// Like [`Deployment::open`], but does not wait until the nodes are ready.
     pub fn spawn<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
-        self.spawn_at(names, free_address)
+        let mut servers = self.place(names);
+        servers.iter_mut().for_each(Server::spawn);
+        servers
     }
 
-    fn spawn_at<const N: usize>(
+    /// Gives the named nodes their directories and addresses, but does not start them.
+    pub fn place<const N: usize>(&self, names: [&str; N]) -> [Server; N] {
+        self.place_at(names, free_address)
+    }
+
+    fn place_at<const N: usize>(
         &self,
         names: [&str; N],
         new_address: fn() -> SocketAddr,
@@ -203,7 +211,7 @@ impl Deployment {
             format!("{}={new}", nodes[*name]["address"].as_str().expect("an address"))
         });
         let reach = reach.collect::<Vec<_>>().join(",");
-        let mut servers = names.map(|name| {
+        names.map(|name| {
             let (_, address) = addresses.iter().find(|one| one.0 == name).expect("a packed node");
             let options = Options {
                 secure: nodes[name]["secure"] == true,
@@ -214,9 +222,7 @@ impl Deployment {
             let server = Server::prepare(options.with(&["--reach", &reach]));
             std::fs::rename(self.path(name), server.data_directory()).expect("it is unpacked");
             server
-        });
-        servers.iter_mut().for_each(Server::spawn);
-        servers
+        })
     }
 
     /// Waits until all nodes are ready. They must be spawned first, because none has a quorum

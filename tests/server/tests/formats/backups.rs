@@ -76,18 +76,13 @@ async fn encrypted_archive_of_0_2_0_restores_each_point() {
 }
 
 #[tokio::test]
-async fn key_of_an_archive_of_0_2_0_can_be_rotated_once_the_upgrade_is_finalized() {
+async fn key_of_an_archive_of_0_2_0_can_be_rotated() {
     let deployment = Deployment::unpack("0.2.0-encrypted", &[]);
     let [source] = deployment.open(["source"]);
     let [old, new] = ["old.key", "new.key"].map(|name| deployment.path(name).display().to_string());
     std::fs::copy(deployment.path("archive.key"), &old).expect("copied");
     std::fs::write(&new, "the-new-key-0123456789abcdef-0123456789").expect("written");
-    let add = || deployment.command(&source, &["backup", "add-key", "--new-key-file", &new]);
-    assert!(
-        add().stderr.contains("cluster version 4") && !deployment.path("archive/keys").exists()
-    );
-    deployment.run(&source, &["cluster", "finalize"]);
-    assert_eq!(add().code, Some(0));
+    deployment.run(&source, &["backup", "add-key", "--new-key-file", &new]);
     std::fs::rename(&new, deployment.path("archive.key")).expect("renamed");
     deployment.run(&source, &["backup", "retire-key"]);
     let with_old = ["backup", "list", "--archive", ARCHIVE, "--archive-key-file", &old];

@@ -4,7 +4,7 @@
 use tests::command::assert_intact;
 use tests::connect::{config, connect_as, rows, sqlstate};
 use tests::golden::{Deployment, assert_answers};
-use tests::{forming, global};
+use tests::{Server, forming, global};
 
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
@@ -71,10 +71,6 @@ async fn cluster_of_0_2_0_keeps_its_layout_until_placement_is_made_automatic() {
     let deployment = Deployment::unpack("0.2.0-cluster", &[]);
     let nodes = deployment.open(["one", "two", "three"]);
     let automatic = ["cluster", "set", "--placement", "auto"];
-    deployment.run(&nodes[0], &["cluster", "hold"]);
-    let early = deployment.command(&nodes[0], &automatic);
-    assert!(early.stderr.contains("needs cluster version 3"), "{early:?}");
-    deployment.run(&nodes[0], &["cluster", "finalize"]);
     let fourth = deployment.options().with(&["--locality", "region=west,zone=a"]);
     let fourth = forming::join(&nodes[0], vec![fourth]).remove(0);
     assert_eq!(forming::status(&fourth)["placement"], "manual");
@@ -88,7 +84,10 @@ async fn cluster_of_0_2_0_keeps_its_layout_until_placement_is_made_automatic() {
 #[tokio::test]
 async fn nodes_of_0_2_0_keep_their_roles_and_storage_shards() {
     let deployment = Deployment::unpack("0.2.0-roles", &[]);
-    let mut nodes = deployment.spawn(["full", "lower", "upper", "witness", "gateway", "reader"]);
+    let mut nodes = deployment.place(["full", "lower", "upper", "witness", "gateway", "reader"]);
+    // The first node has a hold.
+    deployment.run(&nodes[0], &["cluster", "finalize"]);
+    nodes.iter_mut().for_each(Server::spawn);
     Deployment::wait_ready(&mut nodes[..3]);
     let members = sql(&nodes[0], "select node_id, role, standing from sys.nodes order by 1").await;
     let expected = [

@@ -3,7 +3,8 @@
 
 use tests::command::{self, assert_intact};
 use tests::connect::{connect, failure, rows};
-use tests::{Options, Server, golden};
+use tests::wait::poll;
+use tests::{Options, Server, global, golden};
 
 #[tokio::test]
 async fn format_3_directory_is_readable_and_writable() {
@@ -43,6 +44,35 @@ async fn createrole_can_manage_legacy_roles_without_admin_option() {
     rows(&client, "alter role clerk connection limit 6; grant staff to recent").await;
     assert_eq!(rows(&client, "select pg_has_role('recent', 'staff', 'member')").await, ["t"]);
     assert_eq!(failure(&client, "alter role recent connection limit 6").await, "42501");
+}
+
+/// The script `bodies.sql` has the functions, and the objects that must not affect them.
+#[tokio::test]
+async fn body_stored_as_text_ignores_the_objects_of_its_caller() {
+    const CALL: &str = "select listed(), is_one(2), is_a('b'), all_as_text(2, 'b'),
+        current_setting('search_path')";
+    const EXPECTED: [&str; 1] = ["OPEN|f|f2|OPENff2|own, pg_catalog, public"];
+    let mut server =
+        golden::open("format-3-bodies", Options::default().with(&["--log-level=info"]));
+    let migrations = |server: &Server| server.log().matches("migrated stored definitions").count();
+    let call = async |server: &Server| {
+        let caller = connect(server).await;
+        let capture = "create temp table doc (z int); create domain pg_temp.text as int;
+            set search_path = own, pg_catalog, public";
+        rows(&caller, capture).await;
+        rows(&caller, CALL).await
+    };
+    assert_eq!(call(&server).await, EXPECTED);
+    poll(global::LIMIT, || (migrations(&server) > 0).then_some(())).expect("three are bound");
+    assert_eq!(call(&server).await, EXPECTED);
+
+    finalize(&server);
+    server.kill();
+    let before = migrations(&server);
+    server.restart();
+    poll(global::LIMIT, || (migrations(&server) > before).then_some(())).expect("all are bound");
+    rows(&connect(&server).await, "alter table app.doc rename body to title").await;
+    assert_eq!(call(&server).await, EXPECTED);
 }
 
 fn finalize(server: &Server) {

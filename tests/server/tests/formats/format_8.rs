@@ -24,7 +24,7 @@ async fn data_directory_of_format_8_recovers_with_every_kind_of_sql_object_and_i
     std::fs::write(&identity, damaged).expect("writable");
 
     let mut nodes = deployment.open(["node"]);
-    assert_eq!(sql(&nodes[0], "select active from sys.cluster_version").await, ["5"]);
+    assert_eq!(sql(&nodes[0], "select active from sys.cluster_version").await, ["6"]);
     let eight = connect_as(&nodes[0], config(&nodes[0]).dbname("eight")).await.expect("connects");
     let outcomes = "select pg_xact_status(id), count(*) from commits group by 1";
     assert_eq!(rows(&eight, outcomes).await, ["committed|300"]);

@@ -10,6 +10,7 @@ mod directories;
 mod format_7;
 mod format_8;
 mod format_9;
+mod older_peers;
 mod release_0_3_0;
 mod release_0_4_0;
 mod release_0_5_0;

@@ -11,7 +11,7 @@ use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 async fn data_directory_of_release_0_4_0_recovers_with_every_kind_of_sql_object() {
     let deployment = Deployment::unpack("0.4.0-node", &[]);
     let mut nodes = deployment.open(["node"]);
-    assert_eq!(sql(&nodes[0], "select active from sys.cluster_version").await, ["4"]);
+    assert_eq!(sql(&nodes[0], "select active from sys.cluster_version").await, ["6"]);
     assert_answers(&nodes[0], &CRASH).await;
     assert_answers(&nodes[0], &OBJECTS).await;
     assert_answers(&nodes[0], &["objects-7", "objects-6"]).await;

@@ -10,6 +10,7 @@ use tests::{Server, forming, global};
 
 use crate::backups::{assert_usable, fork};
 use crate::format_9::assert_slots_follow_a_switchover;
+use crate::older_peers::assert_refused_unchanged;
 use crate::release_0_3_0::assert_feed_continues;
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
@@ -136,16 +137,17 @@ async fn former_primary_of_0_6_0_follows_the_new_one_and_keeps_its_export_of_los
 }
 
 #[tokio::test]
-async fn upgrade_that_release_0_6_0_has_held_stays_held_until_it_is_finalized() {
-    let deployment = Deployment::unpack("0.6.0-held", &[]).with(&["--finalize-after", "0s"]);
-    let mut nodes = deployment.open(FIVE);
+async fn upgrade_that_release_0_6_0_has_held_goes_on_only_after_the_hold_is_ended() {
+    let deployment = Deployment::unpack("0.6.0-held", &[]).with(&["--finalize-after", "never"]);
+    let mut nodes = deployment.place(FIVE);
+    assert_refused_unchanged(&mut nodes[0], "run quorate cluster finalize --data-dir");
+    deployment.run(&nodes[0], &["cluster", "finalize"]);
+    nodes.iter_mut().for_each(Server::spawn);
+    Deployment::wait_ready(&mut nodes);
     let version = |server: &Server| forming::status(server)["cluster_version"].take();
-    let pending = || version(&nodes[4])["pending"].to_string();
-    let is_held = poll(global::LIMIT, || pending().contains("held on node 1").then_some(()));
-    assert!(is_held.is_some(), "{}", pending());
     assert_eq!(steps(&nodes[4]).await, ["1"]);
     assert_answers(&nodes[3], &["objects-6", "spread"]).await;
-    assert_eq!(sql(&nodes[3], ACTIVE).await, ["3"]);
+    assert_eq!(sql(&nodes[3], ACTIVE).await, ["6"]);
 
     deployment.run(&nodes[1], &["cluster", "finalize"]);
     crash(&mut nodes);

@@ -300,7 +300,7 @@ async fn edit_on_a_standby_applies_there_and_a_switchover_refuses_the_difference
 async fn finalizing_an_upgrade_leaves_no_node_less_protected() {
     let (site, held) = (Site::new(), ["--finalize-after=never"]);
     let mut open = site.first_node(&held).await;
-    crate::versions::restart_at_version_1(&mut open, 3);
+    crate::versions::restart_at_oldest_version(&mut open, tests::upgrades::OLDEST_FORMAT);
     let (mut strict, plain) = (site.join(&open, &held), site.join(&open, &held));
     forming::wait_formed(&open, 3);
     assert_eq!(set_rules(&strict, NO_INTERN).await, "t");
