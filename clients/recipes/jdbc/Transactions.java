@@ -11,7 +11,7 @@ import java.util.concurrent.ThreadLocalRandom;
 
 /** Applies transactions exactly once, through conflicts, lost connections and switchovers. */
 public final class Transactions {
-    /** May run several times, so it must have no effects outside the database. It must not commit. */
+    /** May run several times, so it must have no effects outside the database. */
     public interface Body<T> {
         T run(Connection connection) throws SQLException;
     }
@@ -27,9 +27,22 @@ public final class Transactions {
         }
     }
 
+    /** The body may have committed a part of its work, so it is not run again. */
+    public static final class TransactionEndedException extends IllegalStateException {
+        private static final long serialVersionUID = 1;
+
+        TransactionEndedException(Exception cause) {
+            super("the transaction's body ran COMMIT, ROLLBACK or RESET ALL", cause);
+        }
+    }
+
+    // The setting is 'open' in this transaction, 'committed' after its commit, and empty after its rollback.
+    private static final String STATE = "quorate_client.transaction";
+    private static final String MARK = "SET " + STATE + " = 'committed'; SET LOCAL " + STATE + " = 'open'";
     // Only the primary gives an id, so even a body that only reads never succeeds on a standby.
     // The timeout ends a session whose COMMIT never arrives, which makes its outcome final.
     private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
+            + "current_setting('" + STATE + "'), set_config('" + STATE + "', '', false), "
             + "set_config('idle_in_transaction_session_timeout', '5s', true)";
     private static final Set<String> CONFLICTS = Set.of("40001", "40P01");
     private static final Set<String> OVERLOAD = Set.of("53000", "53300");
@@ -69,12 +82,18 @@ public final class Transactions {
         try (Connection connection = pool.getConnection()) {
             try (Statement statement = connection.createStatement()) {
                 connection.setAutoCommit(false);
+                statement.execute(MARK);
                 result = body.run(connection);
-                id = first(statement.executeQuery(BEFORE_COMMIT));
+                id = prepareCommit(statement);
                 connection.commit();
                 return result;
-            } catch (SQLException error) {
-                if (needsAnotherNode(error)) {
+            } catch (SQLException | RuntimeException error) {
+                if (error instanceof TransactionEndedException || id == null && hasEnded(connection)) {
+                    // The setting may stay 'committed' in this session.
+                    pool.evictConnection(connection);
+                    throw new TransactionEndedException(error);
+                }
+                if (error instanceof SQLException && needsAnotherNode((SQLException) error)) {
                     pool.evictConnection(connection);
                 }
                 throw error;
@@ -84,6 +103,29 @@ public final class Transactions {
                 return result;
             }
             throw error;
+        }
+    }
+
+    /** Checks that the body has left the transaction open, and returns its id. */
+    private static String prepareCommit(Statement statement) throws SQLException {
+        ResultSet row = statement.executeQuery(BEFORE_COMMIT);
+        String id = first(row);
+        if (!row.getString(2).equals("open")) {
+            throw new TransactionEndedException(null);
+        }
+        return id;
+    }
+
+    /** Whether a body that has failed is known to have ended its transaction. */
+    private static boolean hasEnded(Connection connection) {
+        try (Statement statement = connection.createStatement()) {
+            if (connection.getAutoCommit()) {
+                return true;
+            }
+            connection.rollback();
+            return first(statement.executeQuery("SHOW " + STATE)).equals("committed");
+        } catch (SQLException error) {
+            return false;
         }
     }
 

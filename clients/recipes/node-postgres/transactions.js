@@ -5,10 +5,13 @@
 const { setTimeout: sleep } = require('node:timers/promises');
 const pg = require('pg');
 
+// The setting is 'open' in this transaction, 'committed' after its commit, and empty after its rollback.
+const STATE = 'quorate_client.transaction';
+const BEGIN = `BEGIN; SET ${STATE} = 'committed'; SET LOCAL ${STATE} = 'open'`;
 // Only the primary gives an id, so even a body that only reads never succeeds on a standby.
 // The id exceeds 2^53, so it stays a string. The timeout ends a session whose COMMIT never arrives.
-const BEFORE_COMMIT =
-  "SELECT pg_current_xact_id()::text AS id, set_config('idle_in_transaction_session_timeout', '5s', true)";
+const BEFORE_COMMIT = `SELECT pg_current_xact_id()::text AS id, current_setting('${STATE}') AS state,
+  set_config('${STATE}', '', false), set_config('idle_in_transaction_session_timeout', '5s', true)`;
 const CONFLICTS = ['40001', '40P01'];
 const OVERLOAD = ['53000', '53300'];
 const WRONG_NODE = ['08000', '08006', '08007', '25006', '25P03', '53300', '57P01', '57P02', '57P03', '57P05'];
@@ -26,11 +29,35 @@ class OutcomeUnknownError extends Error {
   }
 }
 
+/** The body may have committed a part of its work, so it is not run again. */
+class TransactionEndedError extends Error {
+  /** @param {unknown} [cause] */
+  constructor(cause) {
+    super("the transaction's body ran COMMIT, ROLLBACK or RESET ALL", { cause });
+  }
+}
+
 /** The connection failed, or the node cannot take writes. */
 class NodeError extends Error {}
 
 /** @param {unknown} error */
 const sqlstate = (error) => (error instanceof pg.DatabaseError && error.code) || '';
+
+/**
+ * Whether a body that has failed with this error had ended its transaction. Leaves an empty transaction open.
+ * @param {Query} query
+ * @param {unknown} error
+ */
+async function hasEnded(query, error) {
+  // A silent node would block the check too.
+  if (error instanceof NodeError && !sqlstate(error.cause)) return false;
+  try {
+    const results = [await query(`ROLLBACK AND CHAIN; SHOW ${STATE}`)].flat();
+    return results[1].rows[0][STATE] === 'committed';
+  } catch (refusal) {
+    return sqlstate(refusal) === '25P01';
+  }
+}
 
 /**
  * Any server that gets a token can log in with it.
@@ -71,8 +98,8 @@ class Transactions {
   }
 
   /**
-   * The body may run several times, so it must have no effects outside the database. It must not commit.
-   * After any error but OutcomeUnknownError, nothing was committed.
+   * The body may run several times, so it must have no effects outside the database.
+   * After any error but OutcomeUnknownError and TransactionEndedError, nothing was committed.
    * @template T
    * @param {(query: Query) => Promise<T>} body
    * @returns {Promise<T>}
@@ -84,11 +111,17 @@ class Transactions {
       let prepared;
       try {
         return await this.#onCurrentHost(async (query) => {
-          await query('BEGIN');
-          const result = await body(query);
-          prepared = { result, id: (await query(BEFORE_COMMIT)).rows[0].id };
+          await query(BEGIN);
+          try {
+            const result = await body(query);
+            const [{ id, state }] = (await query(BEFORE_COMMIT)).rows;
+            if (state !== 'open') throw new TransactionEndedError();
+            prepared = { result, id };
+          } catch (error) {
+            throw (await hasEnded(query, error)) ? new TransactionEndedError(error) : error;
+          }
           await query('COMMIT');
-          return result;
+          return prepared.result;
         });
       } catch (error) {
         const isConflict = CONFLICTS.includes(sqlstate(error));
@@ -151,6 +184,8 @@ class Transactions {
       isBroken = error instanceof NodeError;
       if (!isBroken) await client?.query('ROLLBACK').catch(() => (isBroken = true));
       if (isBroken && this.#current === index) this.#current = (index + 1) % this.#pools.length;
+      // The setting may stay 'committed' in this session.
+      isBroken ||= error instanceof TransactionEndedError;
       throw error;
     } finally {
       client?.release(isBroken);
@@ -158,4 +193,4 @@ class Transactions {
   }
 }
 
-module.exports = { Transactions, OutcomeUnknownError };
+module.exports = { Transactions, OutcomeUnknownError, TransactionEndedError };

@@ -37,8 +37,8 @@ pub enum Error {
         reason: String,
     },
     /// The transaction's body ran COMMIT or ROLLBACK. It may have committed a part of its work, so it
-    /// is not run again.
-    #[error("the transaction's body ran COMMIT or ROLLBACK, so it is not run again")]
+    /// is not run again. RESET ALL looks like a ROLLBACK.
+    #[error("the transaction's body ran COMMIT, ROLLBACK or RESET ALL, so it is not run again")]
     TransactionEnded,
     /// The transaction's body returned its own error, and the transaction was rolled back.
     #[error(transparent)]

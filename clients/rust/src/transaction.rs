@@ -22,22 +22,27 @@ use std::time::Duration;
 
 use deadpool_postgres::ClientWrapper;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_postgres::IsolationLevel;
 use tokio_postgres::error::{Severity, SqlState};
+use tokio_postgres::{IsolationLevel, SimpleQueryMessage};
 
 use crate::error::Error;
 use crate::pool::{Connection, Pool};
 use crate::probe;
 use crate::routing::Access;
 
-/// The statement that runs just before COMMIT, to fetch the transaction id and set a short idle
-/// timeout. It also fails if the application's closure has ignored an error that aborted the
-/// transaction; COMMIT alone would then roll back without reporting a failure. The savepoint fails if
-/// the closure has ended the transaction.
-const BEFORE_COMMIT: &str = "SAVEPOINT before_commit; RELEASE before_commit; \
-    SELECT pg_current_xact_id(), set_config('idle_in_transaction_session_timeout', '5s', true)";
+/// Sent with the BEGIN of a transaction that writes. The setting is then `open` in this transaction,
+/// `committed` after its commit, and empty after its rollback. A savepoint would show the same, but
+/// forbids SET TRANSACTION and slows bulk loads down.
+const MARK: &str = "SET quorate_client.transaction = 'committed'; \
+    SET LOCAL quorate_client.transaction = 'open'";
+/// The statement that runs just before COMMIT, to read and clear the [`MARK`], fetch the transaction
+/// id and set a short idle timeout. It also fails if the application's closure has ignored an error
+/// that aborted the transaction; COMMIT alone would then roll back without reporting a failure.
+const BEFORE_COMMIT: &str = "SELECT current_setting('quorate_client.transaction'), \
+    set_config('quorate_client.transaction', '', false), \
+    pg_current_xact_id(), set_config('idle_in_transaction_session_timeout', '5s', true)";
 /// Unlike a plain ROLLBACK, this fails with 25P01 if no transaction is open.
-const CHECKED_ROLLBACK: &str = "ROLLBACK AND CHAIN; ROLLBACK";
+const CHECKED_ROLLBACK: &str = "ROLLBACK AND CHAIN; ROLLBACK; SHOW quorate_client.transaction";
 const FIRST_BACKOFF: Duration = Duration::from_millis(2);
 const MAXIMUM_BACKOFF: Duration = Duration::from_millis(250);
 /// The pauses after refusals by an overloaded node are much longer, so that retries add little load.
@@ -53,7 +58,8 @@ const READ_ONLY_PAUSE: Duration = Duration::from_millis(100);
 /// The open transaction that `Pool::transaction` passes to the application's closure. It
 /// dereferences to [`tokio_postgres::Client`].
 ///
-/// Savepoints are allowed. COMMIT or ROLLBACK in the closure gives [`Error::TransactionEnded`].
+/// Savepoints are allowed. COMMIT or ROLLBACK in the closure gives [`Error::TransactionEnded`], also
+/// if the closure begins another transaction.
 #[derive(Clone, Debug)]
 pub struct Transaction(Arc<Lease>);
 
@@ -71,12 +77,59 @@ impl Transaction {
 
     async fn end(&self, statement: &str) -> Result<(), tokio_postgres::Error> {
         let ended = self.batch_execute(statement).await;
-        let is_idle = ended.as_ref().err().is_none_or(|error| !is_disconnected(error));
-        // Do not reuse the connection if the application's closure kept a `Transaction` handle,
-        // because it could still run statements through that handle.
-        self.0.is_reusable.store(is_idle && Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
+        if ended.as_ref().err().is_none_or(|error| !is_disconnected(error)) {
+            self.permit_reuse();
+        }
         ended
     }
+
+    fn permit_reuse(&self) {
+        // Do not reuse the connection if the application's closure kept a `Transaction` handle,
+        // because it could still run statements through that handle.
+        self.0.is_reusable.store(Arc::strong_count(&self.0) == 1, Ordering::Relaxed);
+    }
+
+    /// Checks that the closure has left the transaction open. Returns the id of one that writes.
+    async fn prepare_commit(&self, access: Access) -> Result<Option<u64>, Error> {
+        if access == Access::Read {
+            self.simple_query("SELECT").await?;
+            return Ok(None);
+        }
+        let messages = self.simple_query(BEFORE_COMMIT).await?;
+        if column(&messages, 0) != Some("open") {
+            return Err(Error::TransactionEnded);
+        }
+        let id = column(&messages, 2).and_then(|id| id.parse().ok());
+        if id.is_none() {
+            return Err(Error::Unavailable("the server returned no transaction id".to_owned()));
+        }
+        Ok(id)
+    }
+
+    /// Rolls back after `error`, and returns the error to report. Unless the transaction ends
+    /// cleanly, the connection is closed, which also rolls back.
+    async fn roll_back(&self, access: Access, error: Error) -> Error {
+        if access == Access::Read {
+            drop(self.end("ROLLBACK").await);
+            return error;
+        }
+        match self.simple_query(CHECKED_ROLLBACK).await {
+            Ok(messages) if column(&messages, 0) == Some("committed") => Error::TransactionEnded,
+            Ok(_) => {
+                self.permit_reuse();
+                error
+            }
+            Err(refusal) if refusal.code() == Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) => {
+                Error::TransactionEnded
+            }
+            Err(_) => error,
+        }
+    }
+}
+
+/// A column of the first row.
+fn column(messages: &[SimpleQueryMessage], index: usize) -> Option<&str> {
+    probe::rows(messages).next()?.try_get(index).ok()?
 }
 
 impl Deref for Transaction {
@@ -216,7 +269,7 @@ impl Pool {
     async fn status(&self, transaction_id: u64) -> Result<Option<String>, Error> {
         let query = format!("SELECT pg_xact_status('{transaction_id}')");
         let messages = self.writer().await?.simple_query(&query).await?;
-        Ok(probe::rows(&messages).next().and_then(|row| row.get(0)).map(str::to_owned))
+        Ok(column(&messages, 0).map(str::to_owned))
     }
 
     async fn run<T, F>(
@@ -277,27 +330,11 @@ impl Pool {
         }
         let prepare = async {
             let result = body(transaction.clone()).await?;
-            let check = if access == Access::Write { BEFORE_COMMIT } else { "SELECT" };
-            let messages = transaction.simple_query(check).await?;
-            let id =
-                probe::rows(&messages).next().and_then(|row| row.try_get(0).ok()??.parse().ok());
-            Ok::<(T, Option<u64>), Error>((result, id))
+            Ok::<(T, Option<u64>), Error>((result, transaction.prepare_commit(access).await?))
         };
         let (result, id) = match prepare.await {
-            Ok((_, None)) if access == Access::Write => {
-                let message = "the server returned no transaction id".to_owned();
-                return Err(Failure::Final(Error::Unavailable(message)));
-            }
             Ok(prepared) => prepared,
-            Err(error) => {
-                // If this fails, the connection is closed, which also rolls back.
-                let refusal = transaction.end(CHECKED_ROLLBACK).await.err();
-                let code = refusal.as_ref().and_then(tokio_postgres::Error::code);
-                if access == Access::Write && code == Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) {
-                    return Err(Failure::Final(Error::TransactionEnded));
-                }
-                return Err(error.into());
-            }
+            Err(error) => return Err(transaction.roll_back(access, error).await.into()),
         };
         let Err(error) = transaction.end("COMMIT").await else { return Ok(result) };
         // Release the connection first, because the status query below may need its slot in the
@@ -321,5 +358,8 @@ fn begin(access: Access, isolation: Option<IsolationLevel>) -> String {
         // safe for unknown variants.
         Some(_) => " ISOLATION LEVEL SERIALIZABLE",
     };
-    format!("BEGIN{level}{}", if access == Access::Read { " READ ONLY" } else { "" })
+    match access {
+        Access::Read => format!("BEGIN{level} READ ONLY"),
+        Access::Write => format!("BEGIN{level}; {MARK}"),
+    }
 }

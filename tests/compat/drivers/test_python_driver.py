@@ -2,10 +2,12 @@
 
 import itertools
 import os
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -19,6 +21,17 @@ from nodes import GlobalDatabase, Node, free_port, run, url, wait_for
 
 Connection = psycopg.Connection[Any]
 INSERT = "INSERT INTO t VALUES (1)"
+CONFLICT = "DO $$ BEGIN RAISE serialization_failure; END $$"
+# What a body runs after one INSERT, and how many rows that commits.
+ENDINGS = [
+    ("COMMIT", 1),
+    (f"COMMIT; {CONFLICT}", 1),
+    (f"COMMIT AND CHAIN; {INSERT}", 1),
+    (f"COMMIT AND CHAIN; {CONFLICT}", 1),
+    (f"END; BEGIN; {CONFLICT}", 1),
+    (f"ROLLBACK AND CHAIN; {INSERT}", 0),
+    (f"ROLLBACK; BEGIN; {INSERT}", 0),
+]
 
 
 @pytest.fixture
@@ -125,7 +138,7 @@ async def is_async(_: Connection) -> None:
         (value("SELECT 1 / 0"), errors.DivisionByZero),
         (value("SET TRANSACTION READ ONLY; DELETE FROM t"), errors.ReadOnlySqlTransaction),
         (swallows_an_error, errors.InFailedSqlTransaction),
-        (Connection.commit, psycopg.ProgrammingError),
+        (lambda connection: connection.commit(), psycopg.ProgrammingError),
         (is_async, TypeError),
     ],
 )
@@ -137,14 +150,42 @@ def test_a_failed_body_commits_nothing(
     assert count(pool) == 0
 
 
-def test_a_body_that_has_committed_does_not_run_again(pool: quorate.Pool) -> None:
-    def body(connection: Connection) -> None:
-        connection.execute(INSERT)
-        connection.execute("COMMIT")
-        connection.execute("DO $$ BEGIN RAISE serialization_failure; END $$")
+@pytest.mark.parametrize(("sql", "committed"), ENDINGS)
+def test_a_body_that_has_ended_its_transaction_does_not_run_again(
+    pool: quorate.Pool, sql: str, committed: int
+) -> None:
+    with pytest.raises(psycopg.ProgrammingError, match="must not run COMMIT"):
+        pool.transaction(lambda connection: connection.execute(f"{INSERT}; {sql}".encode()))
+    assert count(pool) == committed
+    with pytest.raises(errors.DivisionByZero):
+        pool.transaction(value("SELECT 1 / 0"))
 
-    with pytest.raises(psycopg.ProgrammingError):
-        pool.transaction(body)
+
+@pytest.mark.parametrize("recipe", ["jdbc", "node"])
+def test_a_recipe_does_not_run_such_a_body_again(
+    node: Node, pool: quorate.Pool, recipe: str
+) -> None:
+    command = {
+        "jdbc": ["java", "EndedBodies", f"jdbc:postgresql://{node.sql_addr}/postgres?user=admin"],
+        "node": ["node", f"{Path(__file__).parent}/ended_bodies.js", url([node])],
+    }[recipe]
+    bodies = [f"{INSERT}; {sql}" for sql, _ in ENDINGS]
+    done = subprocess.run(
+        [*command, *bodies, "SELECT 1 / 0", INSERT], capture_output=True, text=True
+    )
+    assert done.stdout.split() == ["ended"] * len(ENDINGS) + ["failed", "committed"], done.stderr
+    assert count(pool) == sum(committed for _, committed in ENDINGS) + 1
+
+
+def test_a_body_can_set_its_isolation_and_use_savepoints(pool: quorate.Pool) -> None:
+    def body(connection: Connection) -> None:
+        connection.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        connection.execute(INSERT)
+        with connection.transaction():
+            connection.execute(INSERT)
+            raise psycopg.Rollback
+
+    pool.transaction(body)
     assert count(pool) == 1
 
 

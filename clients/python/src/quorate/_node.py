@@ -15,6 +15,7 @@ from psycopg_pool import ConnectionPool, PoolClosed
 from ._config import Address
 from ._password import PasswordSource
 from ._routing import Report
+from ._transaction import PooledConnection
 
 Connection = psycopg.Connection[Any]
 
@@ -42,7 +43,7 @@ class Node:
         self._conninfo = conninfo
         self._options = options
         self._lock = threading.Lock()
-        self._pool: ConnectionPool[Connection] | None = None
+        self._pool: ConnectionPool[PooledConnection] | None = None
         self._is_open = False
         self._borrowers = 0
         self._sockets: set[socket.socket] = set()
@@ -54,7 +55,7 @@ class Node:
         return self._borrowers
 
     @contextmanager
-    def connection(self, timeout: float) -> Iterator[Connection]:
+    def connection(self, timeout: float) -> Iterator[PooledConnection]:
         """Lend a connection. Raise PoolClosed if the node fails during the wait."""
         with self._lock:
             if not self._is_open:
@@ -75,11 +76,11 @@ class Node:
             with self._lock:
                 self._borrowers -= 1
 
-    def _create_pool(self) -> ConnectionPool[Connection]:
+    def _create_pool(self) -> ConnectionPool[PooledConnection]:
         passwords = self._options.passwords
         return ConnectionPool(
             self._conninfo,
-            connection_class=passwords.connection_class() if passwords else psycopg.Connection,
+            connection_class=passwords.connection_class() if passwords else PooledConnection,
             kwargs={"autocommit": True},
             configure=self._options.configure,
             min_size=1,

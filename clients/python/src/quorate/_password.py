@@ -7,6 +7,8 @@ from typing import Any
 
 import psycopg
 
+from ._transaction import PooledConnection
+
 # A thread cannot be cancelled, so calls that hang are limited in number.
 _MAXIMUM_CALLS = 64
 
@@ -51,11 +53,11 @@ class PasswordSource:
         finally:
             self._calls.release()
 
-    def connection_class(self) -> type[psycopg.Connection[Any]]:
+    def connection_class(self) -> type[PooledConnection]:
         """Return a class whose connections log in with a new password, for psycopg_pool."""
         fetch = self.fetch
 
-        class Connection(psycopg.Connection[Any]):
+        class Connection(PooledConnection):
             @classmethod
             def connect(cls, conninfo: str = "", **options: Any) -> "Connection":
                 return super().connect(conninfo, password=fetch(), **options)

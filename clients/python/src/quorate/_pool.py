@@ -34,16 +34,10 @@ from ._errors import ConfigError, OutcomeUnknown, RetriesExhausted, Unavailable
 from ._node import Connection, NodeOptions
 from ._password import PasswordSource
 from ._routing import Access, Routing
+from ._transaction import PooledConnection, prepare_commit, transaction
 
 T = TypeVar("T")
 
-# The statement that runs just before COMMIT. It fails if the body has ignored an error; COMMIT
-# alone would then roll back without reporting a failure.
-_BEFORE_COMMIT = {
-    Access.WRITE: "SELECT pg_current_xact_id()::text, "
-    "set_config('idle_in_transaction_session_timeout', '5s', true)",
-    Access.READ: "SELECT NULL",
-}
 # An overloaded node answers this too, because it reads only a sys view.
 _ROLE = "SELECT cluster_role FROM sys.topology WHERE is_self"
 _FIRST_BACKOFF = 0.002
@@ -197,7 +191,8 @@ class Pool:
         must have no effects outside the database. The result is that of the run that committed.
 
         An exception of the body rolls the transaction back. After any Exception but
-        OutcomeUnknown, nothing was committed.
+        OutcomeUnknown, nothing was committed, unless the body itself ran COMMIT or ROLLBACK. That
+        raises psycopg.ProgrammingError.
         """
         return self._run(Access.WRITE, body, isolation)
 
@@ -241,7 +236,9 @@ class Pool:
         return time.monotonic() + self._timeout
 
     @contextmanager
-    def _borrow(self, access: Access, deadline: float) -> Iterator[tuple[Address, Connection]]:
+    def _borrow(
+        self, access: Access, deadline: float
+    ) -> Iterator[tuple[Address, PooledConnection]]:
         if os.getpid() != self._process_id:
             raise ConfigError("the pool belongs to the parent process; create it after the fork")
         with ExitStack() as stack:
@@ -302,15 +299,8 @@ class Pool:
         prepared: _Prepared[T] | None = None
         with self._borrow(access, self._deadline()) as (address, connection):
             try:
-                with _transaction(connection, access, isolation):
+                with transaction(connection, access, isolation):
                     prepared = _prepare(connection, access, body)
-                if connection.closed:
-                    # psycopg's transaction block skips COMMIT silently on a broken connection.
-                    raise psycopg.OperationalError("the connection is lost")
-                if prepared is None:
-                    # The body raised Rollback, which psycopg's transaction block swallows. Raise it
-                    # again, because there is no result to return.
-                    raise psycopg.Rollback
                 return prepared
             except psycopg.Error as caught:
                 error, is_lost = caught, connection.broken
@@ -346,39 +336,11 @@ def _is_operational(error: psycopg.Error) -> bool:
     return isinstance(error, psycopg.OperationalError)
 
 
-@contextmanager
-def _transaction(
-    connection: Connection, access: Access, isolation: IsolationLevel | None
-) -> Iterator[None]:
-    previous = connection.isolation_level, connection.read_only
-    connection.isolation_level = isolation or connection.isolation_level
-    connection.read_only = True if access is Access.READ else connection.read_only
-    try:
-        with connection.transaction():
-            yield
-    finally:
-        if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
-            connection.isolation_level, connection.read_only = previous
-
-
-def _require_transaction(connection: Connection) -> None:
-    if connection.info.transaction_status == psycopg.pq.TransactionStatus.IDLE:
-        raise psycopg.ProgrammingError("a transaction's body must not run COMMIT or ROLLBACK")
-
-
 def _prepare(
-    connection: Connection, access: Access, body: Callable[[Connection], T]
+    connection: PooledConnection, access: Access, body: Callable[[Connection], T]
 ) -> _Prepared[T]:
-    try:
-        result = body(connection)
-    except psycopg.Error:
-        # A body that has committed a part of its work cannot run again.
-        _require_transaction(connection)
-        raise
+    result = body(connection)
     if inspect.iscoroutine(result) or inspect.isgenerator(result):
         result.close()
         raise TypeError("a transaction's body must finish its work before it returns")
-    _require_transaction(connection)
-    cursor = psycopg.Cursor(connection, row_factory=scalar_row)
-    transaction_id = cursor.execute(_BEFORE_COMMIT[access].encode()).fetchone()
-    return _Prepared(result, int(transaction_id) if transaction_id else None)
+    return _Prepared(result, prepare_commit(connection, access))
