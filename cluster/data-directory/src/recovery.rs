@@ -11,8 +11,10 @@
 //! after a crash a node repeats its step, and a node that has the plan sends it to the others.
 //!
 //! The lost nodes are stored in the identity file before the log is edited, and their connections
-//! are rejected from then on.
+//! are rejected from then on. Until a survivor has the plan, the operator can [`abandon`] the
+//! recovery.
 
+pub mod abandon;
 pub mod detach;
 pub mod preview;
 pub mod reset_wal;
@@ -38,6 +40,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
+use self::abandon::{Inquiry, Note, Step, Withdrawal};
 use crate::DataDirectory;
 use crate::lost_ids::LostIds;
 use crate::small_files::SmallFile;
@@ -119,10 +122,16 @@ pub struct Recovery {
     /// The stored record of the latest quorum recovery in which this node took part, if any.
     record: Mutex<Option<Record>>,
     order: watch::Sender<Option<Order>>,
+    /// Locked after `record`.
+    withdrawal: Mutex<Option<Withdrawal>>,
 }
 
 impl Service for Recovery {
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        // An order has no tag.
+        if let Ok(inquiry) = serde_json::from_slice::<Inquiry>(&body) {
+            return Box::pin(std::future::ready(Ok(to_json(&abandon::answer(self, inquiry)))));
+        }
         let order = serde_json::from_slice(&body).map_err(|error| error.to_string());
         let answer = order.and_then(|order| self.answer(order));
         Box::pin(std::future::ready(answer.map(|answer| to_json(&answer))))
@@ -219,7 +228,7 @@ impl Recovery {
     ) -> Result<Arc<Recovery>, Exit> {
         let stored = Record::read(&directory.path)?;
         let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
-        let recovery = Arc::new(Recovery { record, order });
+        let recovery = Arc::new(Recovery { record, order, withdrawal: Mutex::default() });
         rpc.register(ServiceId::RecoveryOrder, recovery.clone());
         let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
             return Ok(recovery);
@@ -231,8 +240,13 @@ impl Recovery {
             recovery.store(&directory.path, &record)?;
         }
         let plan = match record.plan.clone() {
-            Some(plan) => plan,
+            Some(plan) => Some(plan),
             None => recovery.agree(directory, network, &mut record).await?,
+        };
+        let Some(plan) = plan else {
+            recovery.forget(&directory.path)?;
+            tracing::warn!(lost = ?record.order.lost, "abandoned the recovery");
+            return Ok(recovery);
         };
         (record.plan, record.waiting_for) = (Some(plan.clone()), Vec::new());
         recovery.store(&directory.path, &record)?;
@@ -265,37 +279,63 @@ impl Recovery {
         Ok(())
     }
 
+    fn forget(&self, directory: &Path) -> Result<(), Exit> {
+        FILE.remove(directory)?;
+        // The record's survey must not come back after the log has changed.
+        let synced = std::fs::File::open(directory).and_then(|folder| folder.sync_all());
+        synced.map_err(|error| from_io(directory, "sync", &error))?;
+        let mut record = self.record.lock();
+        *record = None;
+        *self.withdrawal.lock() = None;
+        Ok(())
+    }
+
     /// Agrees on a recovery plan with the other survivors. Keeps sending them the recovery command
     /// until all have stopped and described their logs, or until one of them returns the plan.
+    /// Returns `None` if the survivors abandon the recovery.
     async fn agree(
         &self,
         directory: &DataDirectory,
         network: &Network,
         record: &mut Record,
-    ) -> Result<Plan, Exit> {
+    ) -> Result<Option<Plan>, Exit> {
         let (order, own) = (record.order.clone(), directory.identity.node_id);
         let mut surveys: BTreeMap<u32, Survey> =
             record.survey.iter().map(|survey| (own, survey.clone())).collect();
         for (node, address) in order.survivors.iter().filter(|(node, _)| **node != own) {
             network.set_address(u64::from(*node), address.clone());
         }
+        let mut is_obstacle_logged = false;
         loop {
+            match abandon::next_step(self, directory, network, &order).await? {
+                Step::ExchangeSurveys => {}
+                Step::AwaitWithdrawals => {
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    continue;
+                }
+                Step::Follow(plan) => return Ok(Some(plan)),
+                Step::Abandon => return Ok(None),
+            }
             let missing = order.survivors.keys().filter(|node| !surveys.contains_key(*node));
             let missing: Vec<u32> = missing.copied().collect();
             if missing.is_empty() {
                 let plan = Plan::new(&surveys);
                 // The preview has passed this check, but a node may have applied more since.
-                plan.check(&surveys).map_err(|reason| {
-                    Exit::failure(format!(
-                        "the recovery has changed nothing and cannot continue: {reason}. First stop \
-                         all survivors, delete {0} and {0}.copy from their data directories and start them",
- FILE.name
-                    ))
-                })?;
-                let cut = if order.keep_later_commits { Timestamp::MAX } else { plan.cut };
-                return Ok(Plan { cut, ..plan });
-            }
-            if missing != record.waiting_for {
+                match plan.check(&surveys) {
+                    Ok(()) => {
+                        let cut = if order.keep_later_commits { Timestamp::MAX } else { plan.cut };
+                        return Ok(Some(Plan { cut, ..plan }));
+                    }
+                    Err(reason) if !is_obstacle_logged => {
+                        tracing::error!(
+                            %reason,
+                            "the recovery cannot continue; run quorate cluster recover --abandon"
+                        );
+                        is_obstacle_logged = true;
+                    }
+                    Err(_) => {}
+                }
+            } else if missing != record.waiting_for {
                 tracing::warn!(nodes = ?missing, "recovery is waiting for the other survivors");
                 record.waiting_for.clone_from(&missing);
                 self.store(&directory.path, record)?;
@@ -305,7 +345,7 @@ impl Recovery {
             let answers: Vec<Result<OrderResponse, String>> = join_all(asked).await;
             for (node, answer) in missing.iter().zip(answers) {
                 match answer {
-                    Ok(OrderResponse::Decided(plan)) => return Ok(plan),
+                    Ok(OrderResponse::Decided(plan)) => return Ok(Some(plan)),
                     Ok(OrderResponse::Stopped(survey)) => {
                         surveys.insert(*node, survey);
                     }
@@ -319,8 +359,8 @@ impl Recovery {
     fn answer(&self, order: Order) -> Result<OrderResponse, String> {
         match &*self.record.lock() {
             Some(record) if record.order.is_same(&order) => {
-                let stopped =
-                    record.survey.clone().map_or(OrderResponse::Stopping, OrderResponse::Stopped);
+                let survey = record.survey.clone().filter(|_| self.withdrawal.lock().is_none());
+                let stopped = survey.map_or(OrderResponse::Stopping, OrderResponse::Stopped);
                 Ok(record.plan.clone().map_or(stopped, OrderResponse::Decided))
             }
             Some(record) if record.progress == Progress::Ordered => {
@@ -388,7 +428,9 @@ pub async fn stop(directory: &DataDirectory, member: &Member, order: Order) -> E
         waiting_for: Vec::new(),
     };
     let restart = || Exit::new(Code::Restart, "the operator has declared most voters lost");
-    record.write(&directory.path).err().unwrap_or_else(restart)
+    // A request that was left behind is not meant for this recovery.
+    let stored = Note::remove(&directory.path).and_then(|()| record.write(&directory.path));
+    stored.err().unwrap_or_else(restart)
 }
 
 #[cfg(test)]

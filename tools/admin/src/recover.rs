@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use data_directory::recovery::abandon::Note;
 use data_directory::recovery::preview::{DataLoss, Preview};
 use data_directory::recovery::{Progress, Record};
 use exit::{Code, Exit};
@@ -17,12 +19,18 @@ use crate::cluster::{self, Target};
 use crate::http_client;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A waiting node replies to a request to abandon its recovery within this time.
+const REPLY_LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub struct RecoverOptions {
     /// Ids of all lost nodes.
     #[arg(long, value_delimiter = ',', required = true, value_name = "NODE,...")]
     lost: Vec<u32>,
+    /// Give up a recovery that cannot finish, on all survivors. Refused if one of them may have
+    /// rewritten its log.
+    #[arg(long, conflicts_with_all = ["dry_run", "allow_data_loss", "keep_later_commits", "skip_sequences", "json"])]
+    abandon: bool,
     /// Show the plan and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -48,8 +56,21 @@ fn list(nodes: &BTreeSet<u32>) -> String {
     nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
 }
 
+/// Whether the node has a recovery that can still be abandoned. Fails if it has one that cannot.
+fn awaits_plan(data_dir: &Path) -> Result<bool, Exit> {
+    match Record::read(data_dir)? {
+        Some(record) if record.plan.is_some() => Err(Exit::failure(
+            "the recovery cannot be abandoned: this node has its plan, and may have rewritten its log",
+        )),
+        record => Ok(record.is_some()),
+    }
+}
+
 impl RecoverOptions {
     pub async fn run(self) -> Result<(), Exit> {
+        if self.abandon {
+            return self.abandon().await;
+        }
         let Some(plan) = self.request(false).await? else {
             if self.dry_run || self.json {
                 return Err(Exit::failure("this node is too old for --dry-run and --json"));
@@ -79,6 +100,46 @@ impl RecoverOptions {
             cluster::print(&serde_json::json!({ "outcome": outcome, "plan": plan }).to_string());
         }
         result
+    }
+
+    async fn abandon(&self) -> Result<(), Exit> {
+        let advice = "--abandon needs the data directory of a survivor; run it on that machine";
+        let data_dir = self.target.node.local(advice)?.path();
+        if !awaits_plan(data_dir)? {
+            return Err(Exit::failure("nothing was changed: no recovery is waiting on this node"));
+        }
+        Note::Requested { lost: self.lost.iter().copied().collect() }.write(data_dir)?;
+        let abandoned = self.until_abandoned(data_dir).await;
+        Note::remove(data_dir)?;
+        abandoned?;
+        self.print("the recovery is abandoned; repeat it without --abandon");
+        Ok(())
+    }
+
+    async fn until_abandoned(&self, data_dir: &Path) -> Result<(), Exit> {
+        let begun = Instant::now();
+        while awaits_plan(data_dir)? {
+            let (limit, state) = match Note::read(data_dir) {
+                Some(Note::Refused(reason)) => {
+                    return Err(Exit::failure(format!("nothing was changed: {reason}")));
+                }
+                Some(Note::Requested { .. }) | None => {
+                    (self.target.wait.min(REPLY_LIMIT), "the node does not answer; start it")
+                }
+                Some(Note::Accepted) => (
+                    self.target.wait,
+                    "a survivor has stopped answering; start it or add it to --lost",
+                ),
+            };
+            if begun.elapsed() >= limit {
+                let seconds = limit.as_secs();
+                let message =
+                    format!("not done after {seconds} s: {state}, and repeat the command");
+                return Err(Exit::new(Code::NotReady, message));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     fn print(&self, line: &str) {

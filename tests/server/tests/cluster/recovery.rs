@@ -102,6 +102,48 @@ async fn cluster_recovery_from_learners_yields_consistent_data() {
     assert_eq!(rows(&client, "select nextval('s')").await, ["501"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_recovery_is_abandoned_only_if_no_survivor_can_have_its_plan() {
+    let mut first = Server::start(Options::adjudicators(1));
+    let reader = Options::default().with(&["--role", "reader"]);
+    let mut survivors = forming::join(&first, vec![reader; 3]);
+    create_table(&first).await;
+    for server in &survivors {
+        assert_eq!(rows(&bank::connect_soon(server).await, "table later").await, ["1"]);
+    }
+    let id = |server: &Server| forming::status(server)["node_id"].to_string();
+    let ids = Vec::from_iter(survivors.iter().map(id));
+    let addresses = survivors.iter().map(|server| json!(server.node_address()));
+    let addresses = serde_json::Map::from_iter(ids.iter().cloned().zip(addresses));
+    let order = json!({ "lost": [1], "survivors": addresses, "keep_later_commits": false });
+    let record =
+        json!({ "order": order, "progress": "ordered", "watermark": 0, "waiting_for": [] });
+    let refuses = |server: &Server, lost: &str, reason: &str| {
+        let abandon = || recover(server, lost, &["--abandon"]);
+        let refused = poll(LIMIT, || Some(abandon()).filter(|it| it.stderr.contains(reason)));
+        assert_eq!(refused.map(|it| it.code), Some(Some(1)), "{reason}: {:?}", abandon());
+    };
+    refuses(&survivors[0], "1", "no recovery is waiting");
+    first.kill();
+    // Two survivors have stored the order, and the third is lost before it stops.
+    survivors.iter_mut().for_each(Server::kill);
+    for server in &mut survivors[..2] {
+        let file = server.data_directory().join("recovery.json");
+        std::fs::write(file, record.to_string()).expect("written");
+        server.spawn();
+    }
+    let lost = format!("1,{}", ids[2]);
+    refuses(&survivors[0], "1", &format!("node {} does not answer", ids[2]));
+
+    let abandoned = recover(&survivors[0], &lost, &["--abandon", "--wait", "60s"]);
+    assert_eq!(abandoned.code, Some(0), "{abandoned:?}\n{}", survivors[0].log());
+    plan(&survivors[1], &lost);
+    let done = recover(&survivors[1], &lost, &["--allow-data-loss", "--wait", "60s"]);
+    assert_eq!(done.code, Some(0), "{done:?}\n{}", survivors[1].log());
+    assert_eq!(rows(&bank::connect_soon(&survivors[0]).await, "table later").await, ["1"]);
+    refuses(&survivors[0], &lost, "this node has its plan");
+}
+
 #[test]
 fn cluster_recovery_removes_a_lost_minority_without_confirmation() {
     let mut servers = forming::nodes(3, &Options::adjudicators(1));
