@@ -5,6 +5,7 @@
 //! standby, applies the primary's commits. If two nodes act as the coordinator at once, their
 //! commits conflict with each other.
 
+mod access;
 mod applier;
 mod cancel;
 mod commands;
@@ -44,6 +45,7 @@ use topology::ClusterRole;
 use transport::TransportConfig;
 use uuid::Uuid;
 
+pub use self::access::AccessStore;
 pub use self::copies::COPY_ADVICE;
 pub use self::export::{Describer, LostCommits};
 use self::gauges::Gauges;
@@ -150,6 +152,7 @@ pub struct Replication {
     is_ready: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     describer: OnceLock<Describer>,
     canceller: OnceLock<cancel::Canceller>,
+    access_store: OnceLock<AccessStore>,
     id_skipper: OnceLock<Arc<dyn IdSkipper>>,
     inventory: OnceLock<InventorySource>,
     gauges: Gauges,
@@ -184,6 +187,7 @@ impl Replication {
             is_ready: OnceLock::new(),
             describer: OnceLock::new(),
             canceller: OnceLock::new(),
+            access_store: OnceLock::new(),
             id_skipper: OnceLock::new(),
             inventory: OnceLock::new(),
             gauges: Gauges::default(),
@@ -238,6 +242,16 @@ impl Replication {
     /// sessions.
     pub fn set_canceller(&self, canceller: cancel::Canceller) {
         self.canceller.get_or_init(|| canceller);
+    }
+
+    /// Installs the function that commits the access records of witnesses and standbys.
+    pub fn set_access_store(&self, store: AccessStore) {
+        self.access_store.get_or_init(|| store);
+    }
+
+    /// Sends the access record of a witness, or of a standby's node, to a node that can commit it.
+    pub async fn forward_access(&self, record: String) -> Result<()> {
+        access::forward(self, record).await
     }
 
     /// Installs what skips the ids of lost commits after a failover.
@@ -348,7 +362,8 @@ impl Replication {
         self.record.borrow().clone()
     }
 
-    fn is_removed(&self) -> bool {
+    /// Whether this cluster knows that it was removed as a standby.
+    pub fn is_removed(&self) -> bool {
         self.record().is_some_and(|record| record.is_removed())
     }
 

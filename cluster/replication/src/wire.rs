@@ -49,6 +49,9 @@ pub enum Request {
     /// Tells the receiving cluster that the sender has removed it as a standby. The reply is empty.
     /// Requires cluster version 3.
     Removal { header: Header },
+    /// Asks the primary to store what a standby node's access record has that is newer. The reply is
+    /// empty. Requires [`protocol::Feature::ClusterAccess`].
+    Access { header: Header, record: String },
 }
 
 #[derive(Serialize, Deserialize)]

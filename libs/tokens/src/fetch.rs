@@ -10,6 +10,7 @@ use reqwest::{Certificate, Client, redirect};
 use serde_json::Value;
 use url::Url;
 
+use crate::key_set::KeySet;
 use crate::policy::{KeyLocation, KeySource, is_issuer, is_loopback, secure_url};
 
 /// The limit for discovery and the key set together.
@@ -18,6 +19,29 @@ const MAXIMUM_BYTES: usize = 256 << 10;
 
 /// Returns the contents of a key set or a CA file that a policy names. It may block.
 pub type FileReader = Arc<dyn Fn(&Path) -> io::Result<Vec<u8>> + Send + Sync>;
+
+/// The kinds of files that a policy names.
+#[derive(Clone, Copy, Debug)]
+pub enum KeyFile {
+    KeySet,
+    Authorities,
+}
+
+impl KeyFile {
+    /// Fails if a file of this kind cannot have these contents. An empty one trusts nobody.
+    pub fn check(self, contents: &[u8]) -> Result<(), String> {
+        if contents.trim_ascii().is_empty() {
+            return Ok(());
+        }
+        match self {
+            KeyFile::KeySet => KeySet::parse(contents).map(drop),
+            KeyFile::Authorities => match Certificate::from_pem_bundle(contents) {
+                Ok(all) if !all.is_empty() => Ok(()),
+                Ok(_) | Err(_) => Err("it is not a PEM file of certificates".to_owned()),
+            },
+        }
+    }
+}
 
 /// Reads a key file from this machine's disk.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -28,7 +28,7 @@ mod verifier;
 #[cfg(test)]
 mod verifier_tests;
 
-pub use fetch::{FileReader, read_file};
+pub use fetch::{FileReader, KeyFile, read_file};
 pub use issue::{KEY_FILE, KEY_SET_FILE, SigningKey};
 pub use policy::{GlobalDatabase, KeyLocation, KeySource, OWN_ISSUER, Policy, default_audience};
 pub use verifier::{Identity, MAXIMUM_TOKEN_BYTES, Refusal, Verifier};

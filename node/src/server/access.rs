@@ -12,6 +12,7 @@
 
 mod cluster;
 mod rule_files;
+mod settled;
 mod state;
 mod views;
 
@@ -31,6 +32,7 @@ use membership::Identity;
 use parking_lot::Mutex;
 use replication::Replication;
 use tokens::{GlobalDatabase, Verifier};
+use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
 use transport::Security;
@@ -67,6 +69,7 @@ pub struct Access {
     reload_failure: Mutex<Option<String>>,
     /// Notified at each reload.
     pub reloaded: Notify,
+    runtime: Handle,
 }
 
 #[derive(Default)]
@@ -113,6 +116,7 @@ impl Access {
                 active: Mutex::default(),
                 reload_failure: Mutex::default(),
                 reloaded: Notify::new(),
+                runtime: Handle::current(),
             }
         });
         if access.credentials.is_some() {
@@ -272,9 +276,9 @@ impl Access {
         let failure = self.reload_failure.lock().clone().map(|error| {
             format!("The last reload failed ({error}), so the previous access rules apply. Correct that, and reload.")
         });
-        let is_standby = self.cluster.get().is_some_and(Cluster::is_standby);
+        let is_removed = self.cluster.get().is_some_and(Cluster::is_removed_standby);
         let mut warnings = Vec::from_iter(failure);
-        warnings.extend(self.standing.lock().warnings(is_standby));
+        warnings.extend(self.standing.lock().warnings(is_removed));
         warnings.extend(self.active.lock().rules.warnings());
         warnings
     }
@@ -321,9 +325,13 @@ impl Access {
             self.reloaded.notify_one();
             return true;
         };
+        let files = self.rule_files.paths(&self.state.lock());
+        self.block_on(settled::until_settled(&files));
         let cluster = self.cluster.get();
         // An edit must outrank every text that this node has received.
-        cluster.inspect(|cluster| cluster.follow_blocking(self));
+        if let Some(cluster) = cluster {
+            self.block_on(cluster.try_follow(self));
+        }
         let mut has_certificates = false;
         let loaded = self.update(|state| {
             has_certificates = credentials.reload();
@@ -343,10 +351,16 @@ impl Access {
         }
         let is_loaded = has_certificates && failure.is_none();
         *self.reload_failure.lock() = failure;
-        cluster.inspect(|cluster| cluster.publish_blocking(self));
+        if let Some(cluster) = cluster {
+            self.block_on(cluster.publish(self));
+        }
         let are_files_current = self.file_warnings().is_empty();
         self.reloaded.notify_one();
         is_loaded && are_files_current && self.standing.lock().is_stored()
+    }
+
+    fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        tokio::task::block_in_place(|| self.runtime.block_on(work))
     }
 
     fn follow_certificates(&self) {

@@ -16,7 +16,7 @@ use transport::{Caller, Service, Stream};
 use uuid::Uuid;
 
 use super::link::Link;
-use super::{Replication, TICK, cancel, inventories, removal};
+use super::{Replication, TICK, access, cancel, inventories, removal};
 use crate::batch::Changes;
 use crate::directory::{Directory, Revision};
 use crate::error::{Error, Result};
@@ -51,6 +51,9 @@ impl Service for PeerService {
                 Ok(Request::Describe) => wire::to_json(&service.description().await),
                 Ok(Request::Removal { header }) => {
                     wire::to_json(&removal::answer(&service, &header).await)
+                }
+                Ok(Request::Access { header, record }) => {
+                    wire::to_json(&access::answer_cluster(&service, &header, record).await)
                 }
                 Ok(Request::Cancel { header, process_id, key }) => {
                     wire::to_json(&cancel::answer(&service, &header, process_id, key).await)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use membership::{NodeState, Role};
 use protocol::storage::ReadStorage;
 use protocol::{ServiceId, Timestamp};
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use topology::{ClusterRole, Node};
 use transport::{Caller, Class, Route, Service, Transport};
 
-use super::{Progress, Replication, inventories};
+use super::{Progress, Replication, access, inventories};
 use crate::error::Error;
 use crate::inventory::Inventory;
 use crate::peers::Relayed;
@@ -82,6 +83,16 @@ impl LocalPeers {
 pub(super) struct ReportService(pub Arc<Replication>);
 
 impl Service for ReportService {
+    fn request(&self, _: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let service = self.0.clone();
+        // The commit goes on if the request times out.
+        let answer = runtime::spawn(async move {
+            let request = wire::from_json(&body)?;
+            access::answer_node(&service, request).await
+        });
+        Box::pin(async { Ok(wire::to_json(&answer.await.map_err(|error| error.to_string())?)) })
+    }
+
     fn notice(&self, caller: Caller, body: Bytes) {
         match (u32::try_from(caller.node), wire::from_json(&body)) {
             (Ok(node), Ok(report)) => self.0.receive_report(node, report),

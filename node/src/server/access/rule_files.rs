@@ -15,8 +15,10 @@ use gateway::hba::{parse, parse_maps, split_own_rules};
 use node_inventory::rules::{invalid, read_limited};
 use node_inventory::{Unchanged, data_directory_of};
 use parking_lot::Mutex;
+use tokens::KeyFile;
 
-use super::state::{State, key_file_name, key_files, uses_maps};
+use super::settled::is_settled;
+use super::state::{State, key_file_name, key_files, key_files_of, uses_maps};
 use super::views::Shown;
 use crate::cli::StartOptions;
 
@@ -51,9 +53,11 @@ fn split(name: &str, text: &str) -> (String, String) {
     if name == RULES_FILE { split_own_rules(text) } else { (String::new(), text.to_owned()) }
 }
 
-fn read_key_file(file: &Path) -> io::Result<Option<String>> {
-    let bytes = if_exists(tokens::read_file(file))?;
-    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+/// Fails for an invalid file, so that it replaces no valid one.
+fn read_key_file(file: &Path, kind: KeyFile) -> io::Result<Option<String>> {
+    let Some(bytes) = if_exists(tokens::read_file(file))? else { return Ok(None) };
+    kind.check(&bytes).map_err(io::Error::other)?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn is_same_folder(one: &Path, other: &Path) -> bool {
@@ -111,8 +115,42 @@ impl RuleFiles {
         {
             rules.set_maps(parse_maps(maps)).map_err(invalid(&self.maps))?;
         }
-        let (own_rules, rules) = text.as_deref().map(split_own_rules).unzip();
-        Ok(Texts { own_rules: own_rules.unwrap_or_default(), rules, maps })
+        let (own_rules, shared) = text.as_deref().map(split_own_rules).unzip();
+        let texts = Texts { own_rules: own_rules.unwrap_or_default(), rules: shared, maps };
+        if is_reload {
+            self.check_settled(state, &texts)?;
+            self.check_new_key_files(state, &rules)?;
+        }
+        Ok(texts)
+    }
+
+    /// Fails if an edit may be incomplete. A file that the node has just rewritten is no edit.
+    fn check_settled(&self, state: &State, texts: &Texts) -> Result<(), Exit> {
+        let files = [(RULES_FILE, &self.rules, &texts.rules), (MAPS_FILE, &self.maps, &texts.maps)];
+        for (name, file, text) in files {
+            let is_edited = text.as_ref().is_some_and(|text| !state.copy.has_loaded(name, text));
+            if is_edited && !is_settled(file) {
+                return Err(Exit::failure(format!("{} is still being written", file.display())));
+            }
+        }
+        Ok(())
+    }
+
+    /// The files that a reload reads, apart from the key files of new rules.
+    pub fn paths(&self, state: &State) -> Vec<PathBuf> {
+        let key_files = state.key_files.keys().map(|path| self.folder.join(path));
+        key_files.chain([self.rules.clone(), self.maps.clone()]).collect()
+    }
+
+    /// A new rule with an invalid key file would refuse its clients on every node.
+    fn check_new_key_files(&self, state: &State, rules: &HbaRules) -> Result<(), Exit> {
+        for (path, kind) in key_files_of(rules) {
+            if !state.key_files.contains_key(&path) {
+                let file = self.folder.join(path);
+                read_key_file(&file, kind).map_err(|error| from_io(&file, "read", &error))?;
+            }
+        }
+        Ok(())
     }
 
     /// Loads all files. After an error, the state is unchanged.
@@ -125,15 +163,15 @@ impl RuleFiles {
         let when = state.occasion(&self.maps, is_restored);
         state.copy.load(MAPS_FILE, MAPS_FILE, maps.as_deref(), when);
         let paths = key_files(&state.copy.record);
-        let places = Vec::from_iter(paths.iter().map(|path| self.place_of(path)));
+        let places = Vec::from_iter(paths.keys().map(|path| self.place_of(path)));
         let is_used = |place: &String| {
             [RULES_FILE, MAPS_FILE].contains(&place.as_str()) || places.contains(place)
         };
         state.copy.loaded.retain(|place, _| is_used(place));
         state.copy.borrowed.retain(is_used);
-        for path in &paths {
+        for (path, kind) in &paths {
             // `examine` reports a key file that cannot be read.
-            let _ = self.load_key_file(state, path, is_restored || is_edited);
+            let _ = self.load_key_file(state, path, *kind, is_restored || is_edited);
         }
         Ok(())
     }
@@ -142,10 +180,20 @@ impl RuleFiles {
         self.folder.join(key_file).display().to_string()
     }
 
-    fn load_key_file(&self, state: &mut State, path: &Path, is_edited: bool) -> io::Result<()> {
+    fn load_key_file(
+        &self,
+        state: &mut State,
+        path: &Path,
+        kind: KeyFile,
+        is_edited: bool,
+    ) -> io::Result<()> {
         let (name, place, file) =
             (key_file_name(path), self.place_of(path), self.folder.join(path));
-        let text = read_key_file(&file)?;
+        let text = read_key_file(&file, kind)?;
+        // An empty file revokes its keys, but a program that rewrites a file empties it first.
+        if text.as_ref().is_some_and(|text| text.trim().is_empty()) && !is_settled(&file) {
+            return Ok(());
+        }
         if data_directory_of(&file).is_some_and(|owner| !is_same_folder(owner, &self.data_dir)) {
             state.copy.borrowed.insert(place.clone());
         }
@@ -164,10 +212,8 @@ impl RuleFiles {
     /// Loads a key file, and returns its text in force.
     pub fn key_file(&self, state: &mut State, path: &Path) -> io::Result<String> {
         // The verifier may still ask for a file of the previous rules.
-        if !state.key_files.contains(path) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let loaded = self.load_key_file(state, path, false);
+        let kind = *state.key_files.get(path).ok_or(io::ErrorKind::NotFound)?;
+        let loaded = self.load_key_file(state, path, kind, false);
         match state.copy.record.text(&key_file_name(path)) {
             Some(text) => Ok(text.to_owned()),
             None => Err(loaded.err().unwrap_or_else(|| io::ErrorKind::NotFound.into())),
@@ -230,10 +276,10 @@ impl RuleFiles {
                 ));
             }
         }
-        for path in &state.key_files {
+        for (path, kind) in &state.key_files {
             let (name, place) = (key_file_name(path), self.place_of(path));
             let file = self.folder.join(path);
-            match read_key_file(&file) {
+            match read_key_file(&file, *kind) {
                 Ok(Some(text)) => {
                     let remedy = "Delete it, or copy the current one over it".to_owned();
                     found.push((name, place, file, text, remedy));

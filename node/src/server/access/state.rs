@@ -1,11 +1,9 @@
 //! The rules that a node enforces, and how they differ from those that its cluster stores.
 
-use std::collections::BTreeSet;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use data_directory::access::{FILE, NodeCopy, Occasion, Rank, Record};
+use data_directory::access::{FILE, NodeCopy, Occasion, Rank, Record, Text};
 use data_directory::{MAPS_FILE, RULES_FILE};
 use gateway::HbaRules;
 use gateway::hba::{parse, parse_maps};
@@ -13,8 +11,19 @@ use membership::{Identity, Role};
 use node_inventory::describe::Sharing;
 use protocol::Feature;
 use runtime::clock::machine_time;
+use tokens::{KeyFile, KeyLocation};
+
+use super::settled::changed_at;
 
 const KEY_FILE_PREFIX: &str = "the key file ";
+
+/// How a node's copy reaches the stored record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Committed,
+    /// The node is a witness, or belongs to a standby.
+    Forwarded,
+}
 
 /// What a node has last read from its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +32,7 @@ pub(super) struct Followed {
     pub digest: Option<String>,
     /// The cluster version permits storing one.
     pub may_store: bool,
+    pub delivery: Delivery,
 }
 
 pub(super) struct State {
@@ -31,8 +41,8 @@ pub(super) struct State {
     pub saved: NodeCopy,
     /// The rules at the top of the node's file that apply to this node alone, before all others.
     pub own_rules: String,
-    /// The paths of the key files of the enforced rules.
-    pub key_files: BTreeSet<PathBuf>,
+    /// The key files of the enforced rules.
+    pub key_files: BTreeMap<PathBuf, KeyFile>,
     role: Role,
     /// The rules belong to the cluster. Before cluster version 7, each node has its own.
     is_shared: bool,
@@ -47,6 +57,8 @@ pub(super) struct State {
 enum Difference {
     Newer,
     Kept,
+    /// See [`is_withheld`].
+    Withheld,
 }
 
 /// How a node's copy relates to the cluster's record.
@@ -59,24 +71,12 @@ pub(super) struct Standing {
     has_own_rules: bool,
     /// The rules that other nodes have kept limit this node's.
     is_limited: bool,
-    is_witness: bool,
     differences: Vec<(String, Difference)>,
 }
 
 /// The name in a [`Record`] of a file that a token rule names by `path`.
 pub(super) fn key_file_name(path: &Path) -> String {
     format!("{KEY_FILE_PREFIX}{}", path.display())
-}
-
-/// When a file or the link to it was last changed, in Unix nanoseconds. Unlike the modification
-/// time, this is not taken over from the source of a copy.
-fn changed_at(file: &Path) -> Option<u64> {
-    let nanos = |metadata: Metadata| {
-        metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec())
-    };
-    let target = nanos(file.metadata().ok()?);
-    let link = nanos(file.symlink_metadata().ok()?);
-    u64::try_from(target.max(link)).ok()
 }
 
 /// Every text was valid when it was loaded. If this release rejects one, nobody can log in by it.
@@ -94,9 +94,20 @@ fn rules_without_text(own_rules: &str) -> HbaRules {
     HbaRules::new(parse(own_rules)).expect("valid own rules")
 }
 
-/// The paths of the key files, as the record's rules have them.
-pub(super) fn key_files(record: &Record) -> BTreeSet<PathBuf> {
-    rules_of("", record).key_files().map(Path::to_owned).collect()
+/// The kind of each key file that the rules name, by its path in the rules.
+pub(super) fn key_files_of(rules: &HbaRules) -> BTreeMap<PathBuf, KeyFile> {
+    let kind = |path: &Path| {
+        let location = KeyLocation::File(path.to_owned());
+        match rules.token_rules().any(|rule| rule.policy.keys.location == location) {
+            true => KeyFile::KeySet,
+            false => KeyFile::Authorities,
+        }
+    };
+    rules.key_files().map(|path| (path.to_owned(), kind(path))).collect()
+}
+
+pub(super) fn key_files(record: &Record) -> BTreeMap<PathBuf, KeyFile> {
+    key_files_of(&rules_of("", record))
 }
 
 pub(super) fn uses_maps(record: &Record) -> bool {
@@ -105,7 +116,7 @@ pub(super) fn uses_maps(record: &Record) -> bool {
 
 /// Removes the files that the rules do not name, so that a later rule cannot bring old keys back.
 pub(super) fn forget_unused_files(record: &mut Record) {
-    let mut used = BTreeSet::from_iter(key_files(record).iter().map(|path| key_file_name(path)));
+    let mut used = BTreeSet::from_iter(key_files(record).keys().map(|path| key_file_name(path)));
     used.insert(RULES_FILE.to_owned());
     used.extend(uses_maps(record).then(|| MAPS_FILE.to_owned()));
     record.files.retain(|name, _| used.contains(name));
@@ -114,11 +125,24 @@ pub(super) fn forget_unused_files(record: &mut Record) {
     }
 }
 
+/// Whether a witness or a standby has rules that nobody has edited for the whole cluster, and that
+/// would become the primary's. Adding or upgrading such a node must not change who can log in there.
+/// Beside kept rules they are harmless, because they replace none.
+fn is_withheld(stored: &Record, copy: &Record, delivery: Delivery) -> bool {
+    let is_unedited = |rules: &Text| {
+        rules.rank <= Rank::Kept && stored.text(RULES_FILE) != Some(rules.text.as_str())
+    };
+    delivery == Delivery::Forwarded
+        && stored.kept(RULES_FILE).is_none()
+        && copy.files.get(RULES_FILE).is_some_and(is_unedited)
+}
+
 /// The stored record with what `copy` has that is newer; `None` if it has nothing.
-pub(super) fn successor(stored: &Record, copy: &Record) -> Option<Record> {
+pub(super) fn successor(stored: &Record, copy: &Record, delivery: Delivery) -> Option<Record> {
     let mut copy = copy.clone();
     // A file that was cut short on one node must not lock the clients out of all.
-    if copy.text(RULES_FILE).is_some_and(|text| parse(text).is_empty()) {
+    let has_no_rule = copy.text(RULES_FILE).is_some_and(|text| parse(text).is_empty());
+    if has_no_rule || is_withheld(stored, &copy, delivery) {
         copy.files.clear();
     }
     let mut next = stored.clone();
@@ -143,7 +167,7 @@ impl State {
             copy,
             saved,
             own_rules: String::new(),
-            key_files: BTreeSet::new(),
+            key_files: BTreeMap::new(),
             role: identity.role,
             is_shared,
             stored: None,
@@ -230,10 +254,16 @@ impl State {
         let own = &self.copy.record;
         let files =
             own.files.iter().filter(|(name, file)| stored.text(name) != Some(file.text.as_str()));
+        let is_withheld = is_withheld(stored, own, followed.delivery);
         let mut differences = Vec::from_iter(files.map(|(name, file)| {
             let rank = stored.files.get(name).map(|file| file.rank);
             let is_kept = file.rank == Rank::Kept && rank == Some(Rank::Kept);
-            (name.clone(), if is_kept { Difference::Kept } else { Difference::Newer })
+            let difference = match (is_kept, is_withheld) {
+                (true, _) => Difference::Kept,
+                (false, true) => Difference::Withheld,
+                (false, false) => Difference::Newer,
+            };
+            (name.clone(), difference)
         }));
         let has_stored_rules = differences.is_empty() && !has_own_rules;
         if !stored.has_revocations_of(own) {
@@ -242,13 +272,15 @@ impl State {
         if !self.is_shared {
             differences.clear();
         }
+        let has_news = followed.may_store
+            && own != stored
+            && successor(stored, own, followed.delivery).is_some();
         Standing {
             followed: Some(followed.clone()),
             sharing: Sharing { is_shared: self.is_shared, has_stored_rules },
-            has_news: followed.may_store && own != stored && successor(stored, own).is_some(),
+            has_news,
             has_own_rules,
             is_limited: self.limits().next().is_some(),
-            is_witness: self.role == Role::Witness,
             differences,
         }
     }
@@ -260,19 +292,21 @@ impl Standing {
         self.differences.is_empty()
     }
 
-    pub fn warnings(&self, is_standby: bool) -> Vec<String> {
+    pub fn warnings(&self, is_removed_standby: bool) -> Vec<String> {
         let differences = self.differences.iter().map(|(name, difference)| {
             let cause = match difference {
                 Difference::Kept => {
                     "It differed from another node's before the upgrade. Edit it on one node to suit all nodes, and reload that node."
                 }
-                Difference::Newer if is_standby => {
-                    "A standby cannot change the primary's. Make the change on a node of the primary."
+                Difference::Withheld => {
+                    "The node had it before it joined or was upgraded. Edit pg_hba.conf on one node to suit all nodes, and reload that node."
                 }
-                Difference::Newer if self.is_witness => {
-                    "A witness cannot change the cluster's. Make the change on another node."
+                Difference::Newer if is_removed_standby => {
+                    "This standby was removed, and can store no rules until a failover makes it independent."
                 }
-                Difference::Newer => "The cluster has not stored it yet, which needs a quorum.",
+                Difference::Newer => {
+                    "The cluster has not stored it yet, which needs a quorum of the primary."
+                }
             };
             format!("This node's version of {name} applies only here. {cause}")
         });

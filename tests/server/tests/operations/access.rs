@@ -271,15 +271,101 @@ async fn only_an_edit_changes_the_rules_and_it_applies_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn edit_on_a_standby_applies_there_and_a_switchover_refuses_the_difference() {
+async fn rules_and_revocations_of_a_witness_or_a_standby_apply_everywhere() {
     let site = Site::new();
     let east = site.first_node(&[]).await;
-    assert_eq!(set_rules(&east, NO_INTERN).await, "t");
     let west = global::standby(&east, site.options());
-    assert_eq!(set_rules(&west, PASSWORDS).await, "f");
-    assert_eq!(log_in(&west, "intern", "p").await, ADMITTED);
+    let witnesses = [&east, &west].map(|node| site.join(node, &["--role", "witness"]));
+    assert_eq!(set_rules(&west, NO_INTERN).await, "t");
+    until_intern_is(REJECTED, &east).await;
+    let rules = format!("hostssl all ann,bob all cert\n{PASSWORDS}");
+    for (number, witness) in witnesses.iter().enumerate() {
+        let edited = format!("# witness {number}\n{rules}");
+        fs::write(rules_file(witness), &edited).expect("written");
+        witness.signal(Signal::HUP);
+        [&east, &west].into_iter().for_each(|node| until_file_is(&edited, node));
+    }
+
+    let offline = site.offline_authority();
+    for (name, node) in [("ann", &west), ("bob", &witnesses[1])] {
+        cert(&offline, &["create-client", name]);
+        let tls = Tls::presenting(&east, &offline.join(format!("client-{name}")));
+        let is_refused = async || attempt(east.sql_address(), &tls, name, "").await != ADMITTED;
+        assert!(!is_refused().await);
+        cert(&offline, &["revoke-client", name]);
+        let list = node.data_directory().join("certs/ca.crl");
+        fs::copy(offline.join("ca.crl"), list).expect("copied");
+        assert!(poll_async(LIMIT, async || is_refused().await.then_some(())).await.is_some());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_on_a_standby_outlasts_an_outage_of_the_primary_and_a_failover() {
+    let site = Site::new();
+    let mut east = site.first_node(&[]).await;
+    let west = global::standby(&east, site.options());
+    let edit_alone = |rules: &str| {
+        fs::write(rules_file(&west), rules).expect("written");
+        west.signal(Signal::HUP);
+    };
+    east.kill();
+    edit_alone(NO_INTERN);
+    until_intern_is(REJECTED, &west).await;
+    until_warned("needs a quorum of the primary", &west);
+    east.restart();
+    until_intern_is(REJECTED, &east).await;
+
+    east.kill();
+    edit_alone(PASSWORDS);
+    until_intern_is(ADMITTED, &west).await;
+    global::failover(&west);
+    east.spawn();
+    until_file_is(PASSWORDS, &east);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_standby_cannot_set_the_rules() {
+    let site = Site::new();
+    let mut east = site.first_node(&[]).await;
+    assert_eq!(set_rules(&east, NO_INTERN).await, "t");
+    let mut west = global::standby(&east, site.options());
+    let cluster = forming::status(&west)["cluster_id"].as_str().expect("an id").to_owned();
+    west.kill();
+    succeed(&east.data_directory(), &["cluster", "remove-standby", &cluster]);
+    // The standby has its edit before it can learn of its removal.
+    east.kill();
+    fs::write(rules_file(&west), PASSWORDS).expect("written");
+    west.restart();
+    east.restart();
+    until_warned("This standby was removed", &west);
+    assert_eq!(reload(&west).await, "f");
     assert_eq!(log_in(&east, "intern", "p").await, REJECTED);
-    until_warned("Make the change on a node of the primary", &west);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_key_file_does_not_reach_other_nodes() {
+    let site = Site::new();
+    let first = site.first_node(&[]).await;
+    let (clients, data) = (harden(&site, &first).await, first.data_directory());
+    fs::write(data.join("jwks.json"), "{\"keys\": [").expect("written");
+    assert_eq!(reload(&first).await, "f");
+    fs::write(data.join("new.json"), "<html>").expect("written");
+    let rules = format!("host all app all jwt jwks=new.json\n{PASSWORDS}");
+    assert_eq!(set_rules(&first, &rules).await, "f");
+    until_warned("new.json", &first);
+    clients.check("join", site.join(&first, &["--role", "gateway"]).sql_address()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unedited_rules_of_a_new_standby_apply_only_there_and_a_switchover_refuses_them() {
+    let site = Site::new();
+    let east = site.first_node(&[]).await;
+    let file = site.path("west.conf");
+    fs::write(&file, NO_INTERN).expect("written");
+    let west = global::standby(&east, site.options().with(&["--hba-file", text(&file)]));
+    until_warned("had it before it joined", &west);
+    assert_eq!(log_in(&west, "intern", "p").await, REJECTED);
+    assert_eq!(log_in(&east, "intern", "p").await, ADMITTED);
     let planned = || global::run(&west, &["switchover", "--dry-run", "--timeout=4s"]).1;
     let is_refused = |report: &Value| {
         report["outcome"] == "refused"
@@ -289,10 +375,11 @@ async fn edit_on_a_standby_applies_there_and_a_switchover_refuses_the_difference
     assert!(is_refused(&global::run(&west, &["switchover", "--timeout=20s"]).1));
 
     assert_eq!(set_rules(&east, &format!("# again\n{NO_INTERN}")).await, "t");
-    until_intern_is(REJECTED, &west).await;
+    until_file_is(&format!("# again\n{NO_INTERN}"), &west);
     assert!(poll(LIMIT, || (planned()["outcome"] == "dry_run").then_some(())).is_some());
     global::switchover(&west);
-    assert_eq!(set_rules(&west, PASSWORDS).await, "t");
+    fs::write(&file, PASSWORDS).expect("written");
+    assert_eq!(reload(&west).await, "t");
     until_intern_is(ADMITTED, &east).await;
 }
 

@@ -199,10 +199,10 @@ async fn loose_rules_and_unusable_token_keys_are_reported() {
     }
 
     let keys = fs::read(data.join("jwks.json")).expect("it exists");
-    for (text, expected) in [(&b"{"[..], Some("cannot be refreshed")), (&keys, None)] {
+    for (text, expected) in [(&b"{"[..], Some("not a JSON Web Key Set")), (&keys, None)] {
         write(&data, "jwks.json", text);
         server.signal(Signal::HUP);
-        expect(&server, "token_keys", expected);
+        expect(&server, "access_rules", expected);
     }
 }
 

@@ -6,6 +6,7 @@ mod released;
 use self::released::{Checked, assert_unchanged, compare, json};
 use super::Report;
 use crate::Result;
+use crate::service::access::NodeRequest;
 use crate::wire::{Description, Exchanged, Message, Request, Subscription};
 
 fn message(golden: &str, value: &str) -> Checked {
@@ -24,6 +25,7 @@ fn replication_messages_match_golden_samples() {
             ("exchanged", json::<Result<Exchanged>>),
             ("subscription", json::<Subscription>),
             ("message", message),
+            ("node-request", json::<NodeRequest>),
             ("report", json::<Report>),
         ],
     );
