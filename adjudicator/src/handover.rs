@@ -40,8 +40,7 @@ use crate::conflict_history::KeyHistory;
 use crate::outcomes::Finished;
 use crate::schema_history::TableHistory;
 
-/// The state of a leader at the moment it stepped down. Nodes send it only at cluster version 3 or
-/// later.
+/// The state of a leader at the moment it stepped down.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handover {
     pub(crate) term: u64,

@@ -42,14 +42,12 @@ pub enum ShardRequest {
         at_least: Timestamp,
     },
     State,
-    /// Like `Decide`, with prepares that the receiver passes on to the other participants. Needs
-    /// `Feature::ForwardedPrepares`.
+    /// Like `Decide`, with prepares that the receiver passes on to the other participants.
     PrepareAndDecide {
         message: ShardMessage,
         prepares: Vec<(ShardId, ShardMessage)>,
     },
-    /// The prepares of a large commit for the receiver's shards, which send their votes as usual. Needs
-    /// `Feature::ForwardedPrepares`.
+    /// The prepares of a large commit for the receiver's shards, which send their votes as usual.
     Prepare(Vec<(ShardId, ShardMessage)>),
 }
 
@@ -94,9 +92,6 @@ pub enum RpcError {
 pub trait RemoteShards: Send + Sync {
     /// Whether the cluster has other nodes. A single node leads every shard.
     fn has_peers(&self) -> bool;
-
-    /// Whether the cluster has `Feature::ForwardedPrepares`.
-    fn forwards_prepares(&self) -> bool;
 
     fn leader(&self, shard: ShardId) -> ShardLeader;
 

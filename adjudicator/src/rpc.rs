@@ -20,7 +20,7 @@ use bytes::{Buf, BufMut, Bytes};
 use protocol::adjudication::ShardMessage;
 use protocol::journal::BoxFuture;
 use protocol::key::{FIRST_USER_TABLE, table_of};
-use protocol::{ActiveVersion, Feature, ServiceId, ShardId};
+use protocol::{ServiceId, ShardId};
 use serde::Serialize;
 use transport::{CallError, Caller, Class, Route, Service, Transport};
 
@@ -77,16 +77,11 @@ pub trait LeaderLookup: Send + Sync {
 pub struct RpcRemoteShards {
     transport: Arc<dyn Transport>,
     leaders: Arc<dyn LeaderLookup>,
-    version: ActiveVersion,
 }
 
 impl RpcRemoteShards {
-    pub fn new(
-        transport: Arc<dyn Transport>,
-        leaders: Arc<dyn LeaderLookup>,
-        version: ActiveVersion,
-    ) -> RpcRemoteShards {
-        RpcRemoteShards { transport, leaders, version }
+    pub fn new(transport: Arc<dyn Transport>, leaders: Arc<dyn LeaderLookup>) -> RpcRemoteShards {
+        RpcRemoteShards { transport, leaders }
     }
 }
 
@@ -97,10 +92,6 @@ impl RemoteShards for RpcRemoteShards {
 
     fn has_peers(&self) -> bool {
         self.leaders.has_peers()
-    }
-
-    fn forwards_prepares(&self) -> bool {
-        self.version.has(Feature::ForwardedPrepares)
     }
 
     fn call(

@@ -127,14 +127,9 @@ impl Router {
         }
     }
 
-    fn forwards_prepares(&self) -> bool {
-        self.remote.as_ref().is_some_and(|remote| remote.forwards_prepares())
-    }
-
     async fn decide_on(self: &Arc<Self>, node: u64, submission: Submission) -> Outcome {
         let Submission { shard, message, mut prepares, is_large, .. } = submission;
-        let forwards =
-            self.forwards_prepares() && !self.config.is_mutated(Mutation::PrepareBesideRows);
+        let forwards = !self.config.is_mutated(Mutation::PrepareBesideRows);
         let is_direct = |(to, _): &mut Addressed| {
             !forwards || !is_large && self.leader(*to) != ShardLeader::Remote(node)
         };
@@ -169,7 +164,7 @@ impl Router {
         let shards = || prepares.iter().map(|(to, _)| *to).chain([shard]);
         // Not *not leader*, on which the rows would be sent again at once to a leader without a quorum.
         let lost = || Refusal::Unavailable { reason: Unavailability::LeadershipLost };
-        if is_large && !elsewhere.is_empty() && self.forwards_prepares() {
+        if is_large && !elsewhere.is_empty() {
             if self.until_vote_room(shards(), &mut None).await == Room::LeadershipLost {
                 return Outcome::Refused(lost());
             }

@@ -16,7 +16,7 @@ use crate::node::Node;
 
 /// `is_final` says that the WAL has been closed.
 pub(crate) fn save_outlines(log: &Log, groups: BTreeMap<u32, Outline>, is_final: bool) {
-    if !log.may_copy() || log.failure().borrow().is_some() {
+    if log.failure().borrow().is_some() {
         return;
     }
     let saved = log.update_outlines(|outlines| {

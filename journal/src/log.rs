@@ -77,7 +77,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use protocol::journal::JournalEntry;
-use protocol::version::ActiveVersion;
 use runtime::files::{File, Files};
 use tokio::sync::{Notify, watch};
 
@@ -118,8 +117,6 @@ pub struct LogConfig {
     /// The number of groups for which the end file needs room.
     pub groups: usize,
     pub peers: Peers,
-    /// `None` stands for the latest.
-    pub version: Option<ActiveVersion>,
 }
 
 /// The upper limit on the space that each segment keeps free for votes, purge positions and

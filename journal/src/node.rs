@@ -15,7 +15,6 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use protocol::JournalId;
 use protocol::journal::{Journal, JournalSink, Position};
-use protocol::version::ActiveVersion;
 use runtime::files::Files;
 use tokio::sync::watch;
 
@@ -86,7 +85,6 @@ pub struct JournalConfig {
     pub peer_entries: BTreeMap<(JournalId, u64), PeerEntry>,
     /// Whether this node neither votes nor campaigns until [`Node::end_wait_for_voters`].
     pub waits_for_voters: bool,
-    pub version: ActiveVersion,
     /// The journals stop if their commits differ from these.
     pub stored: StoredCommits,
     pub segment_bytes: u64,
@@ -116,8 +114,7 @@ pub struct JournalConfig {
     /// peers get it with a later append, which saves messages. `None` means that every peer gets it
     /// at once.
     pub reading_nodes: Option<watch::Receiver<BTreeSet<u64>>>,
-    /// The region of each node that stores or reads rows. It must be empty until the cluster version
-    /// has `Feature::ReaderNotices`, because nodes in different regions exchange newer messages.
+    /// The region of each node that stores or reads rows.
     pub regions: Option<watch::Receiver<Regions>>,
     /// For single-threaded simulations: runs the writer as a task, with this disk latency.
     pub simulated_latency: Option<DiskLatency>,
@@ -135,7 +132,6 @@ impl JournalConfig {
             may_repair: false,
             peer_entries: BTreeMap::new(),
             waits_for_voters: false,
-            version: ActiveVersion::latest(),
             stored: StoredCommits::default(),
             segment_bytes: 64 << 20,
             cache_bytes: 16 << 20,
@@ -161,18 +157,8 @@ impl JournalConfig {
             (false, false) => Peers::CannotRepair,
             (false, true) => Peers::CanRepair,
         };
-        let (directory, version) = (self.directory.clone(), Some(self.version.clone()));
-        LogConfig {
-            directory,
-            identity,
-            segment_bytes,
-            cache_bytes,
-            limits,
-            node,
-            groups,
-            peers,
-            version,
-        }
+        let directory = self.directory.clone();
+        LogConfig { directory, identity, segment_bytes, cache_bytes, limits, node, groups, peers }
     }
 }
 

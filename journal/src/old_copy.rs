@@ -104,7 +104,7 @@ impl Node {
         peer: u64,
         committed: EntryId,
     ) -> Option<Mismatch> {
-        let is_checked = self.log.may_copy() && !Mutation::TrustEntryIds.is_active();
+        let is_checked = !Mutation::TrustEntryIds.is_active();
         let reversions = &self.group(journal).ok().filter(|_| is_checked)?.reversions;
         let last = self.log.bounds(journal.0).1?.index.min(committed.index);
         let is_small = |index: &u64| {

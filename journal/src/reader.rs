@@ -156,7 +156,7 @@ impl Node {
         position: Position,
     ) -> io::Result<Option<Entries>> {
         let error = match self.read_after(journal, position) {
-            Err(error) if is_damaged(&error) && self.log.may_copy() => error,
+            Err(error) if is_damaged(&error) => error,
             read => return read,
         };
         let Some(mut search) = self.running.get(&journal).map(|it| it.search.clone()) else {

@@ -51,7 +51,6 @@ pub struct LogSummary {
     pub trimmed: Position,
     /// The number of commits above the timestamp that the caller passed to `Node::summary`.
     pub later_commits: u64,
-    /// Older releases do not report this.
     #[serde(default)]
     pub extent: Extent,
 }

@@ -417,7 +417,6 @@ async fn refused_connection_to_leader_starts_raft_election_before_timeout() {
     cluster.stop().await;
 }
 
-/// The bytes are those of releases 0.2.0 and 0.3.0.
 #[test]
 fn append_stream_responses_match_golden_bytes() {
     let log_id = openraft::LogId::new(openraft::vote::leader_id_std::CommittedLeaderId::new(3), 4);

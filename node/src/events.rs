@@ -24,7 +24,7 @@ use protocol::adjudication::Commit;
 use protocol::key::SystemIndex;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Outcome, Write};
-use protocol::{Feature, JournalId, Timestamp};
+use protocol::{JournalId, Timestamp};
 use query_processor::services::events::{EXPIRY_BATCH, Event, Log};
 use query_processor::services::micros_of;
 use replication::{Replication, WriteFence};
@@ -87,13 +87,12 @@ impl Recorder {
         micros_of(self.member.clock().time_of_day())
     }
 
-    /// The Raft term in which this node leads journal 0. `None` if it is not the leader, or if the
-    /// cluster version does not allow events.
+    /// The Raft term in which this node leads journal 0. `None` if it is not the leader.
     fn term(&self) -> Option<u64> {
         let membership = self.member.membership();
         let status = self.member.journals().status(JournalId(0)).ok()?;
         let leads = status.leader == Some(membership.node_id().into());
-        (leads && membership.version().has(Feature::Events)).then_some(status.term)
+        leads.then_some(status.term)
     }
 
     /// Waits for a snapshot that includes every commit up to now, and returns its timestamp.

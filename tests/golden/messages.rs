@@ -1,4 +1,5 @@
-//! Checks today's types against the messages that earlier releases send; see `README.md`.
+//! Checks today's types against the messages of the previous release and of this one. See
+//! `README.md`.
 //!
 //! Most message types are private, so the tests beside them include this file as a module.
 
@@ -10,14 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const RELEASED: [&str; 6] = [
-    include_str!("messages-2.txt"),
-    include_str!("messages-3.txt"),
-    include_str!("messages-4.txt"),
-    include_str!("messages-5.txt"),
-    include_str!("messages-6.txt"),
-    include_str!("messages-7.txt"),
-];
+const RELEASED: [&str; 2] = [include_str!("messages-6.txt"), include_str!("messages-7.txt")];
 
 pub type Checked = Result<(), Box<dyn Error>>;
 

@@ -1,4 +1,4 @@
-//! Wire compatibility of pushed closed timestamps. The bytes are those of releases 0.2.0 and 0.3.0.
+//! Wire compatibility of pushed closed timestamps.
 
 use protocol::adjudication::{ClosedTimestamp, PushedClosedTimestamp};
 use protocol::journal::Position;

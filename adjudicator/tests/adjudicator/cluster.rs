@@ -496,10 +496,6 @@ impl RemoteShards for OtherNode {
         true
     }
 
-    fn forwards_prepares(&self) -> bool {
-        true
-    }
-
     fn leader(&self, _shard: ShardId) -> ShardLeader {
         let mut leaders = self.leaders.lock();
         if leaders.len() > 1 { leaders.remove(0) } else { leaders[0] }

@@ -158,9 +158,7 @@ impl Archiver {
         if *manifest.shape() != shape && manifest.shape().version <= shape.version {
             self.update(Update::Describe(shape))?;
         }
-        if let Some(ring) = self.archive.objects().key_ring()
-            && self.archive.manifest().has_key_ring()
-        {
+        if let Some(ring) = self.archive.objects().key_ring() {
             ring.start()?;
         }
         let nanos = u64::try_from(ahead_of_wall.as_nanos()).unwrap_or(0);
@@ -214,7 +212,7 @@ impl Archiver {
                 Shipping { stored: tip.watermark, stream: CommitStream::new(tip) }
             }
         };
-        if stream.position().heads.is_empty() && self.archive.manifest().stores_heads() {
+        if stream.position().heads.is_empty() {
             let position = history::with_heads(stream.position().clone(), &*self.source.journals)?;
             stream = CommitStream::new(position);
         }

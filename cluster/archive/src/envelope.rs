@@ -170,9 +170,9 @@ impl Objects {
 
     /// Rewrites the header or its copy if one is damaged or missing and the other is intact. The
     /// copy is checked only if `keeps_copy` is set. Returns the damage that was repaired, if any.
-    pub fn repair_header(&self, keeps_copy: bool) -> Result<Option<Error>> {
+    pub fn repair_header(&self) -> Result<Option<Error>> {
         let mut repaired = None;
-        for name in [HEADER].into_iter().chain(keeps_copy.then_some(HEADER_COPY)) {
+        for name in [HEADER, HEADER_COPY] {
             let error = match Header::read_from(self.store(), name) {
                 Ok(_) => continue,
                 Err(error) if error.is_damage() => error,

@@ -71,9 +71,7 @@ impl ExpiryClock {
         self.confirmed = Some((confirmed, monotonic));
         let is_metered = archive.objects().store().is_metered();
         let store_step = if is_metered { METERED_STEP_NANOS } else { STORE_STEP_NANOS };
-        if manifest.keeps_copies()
-            && self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= store_step)
-        {
+        if self.stored.is_none_or(|stored| stored.abs_diff(confirmed) >= store_step) {
             self.stored = Some(confirmed);
             // If the write fails, log it and continue. The store may be full, and then expiry must
             // still run to free space.

@@ -21,8 +21,7 @@
 //! commit on the source cluster. The new commit comes after the position exactly if the position
 //! belongs to the source's history.
 //!
-//! A position from before cluster version 3 has no heads, so rule 3 compares only the last commit
-//! of all journals.
+//! For a position without heads, rule 3 compares only the last commit of all journals.
 //!
 //! One last commit for all journals is not enough: a snapshot of a running disk can keep it and
 //! lose an earlier commit of another journal. A random id for each start would not show how much of

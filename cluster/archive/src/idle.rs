@@ -28,13 +28,9 @@ impl Archive {
         let manifest = self.manifest();
         let ((start, end), snapshot) =
             (manifest.last_span()?, manifest.snapshots().next_back()?.to);
-        // In two cases, the archiver keeps its normal interval even on a store that charges for
-        // requests. In the first, a snapshot is due. The archiver can take one only while the last
-        // archived timestamp is recent. In the second, the cluster version is below 3
-        // (`keeps_copies` is false). Nodes then report the backup as lagging if the last archived
-        // timestamp is old.
+        // The archiver can take a snapshot only while the last archived timestamp is recent.
         let needs_snapshot = snapshot < start || manifest.is_end_damaged();
-        if !self.objects().store().is_metered() || needs_snapshot || !manifest.keeps_copies() {
+        if !self.objects().store().is_metered() || needs_snapshot {
             return None;
         }
         let changed =

@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{ClusterVersion, Feature, Timestamp};
+use protocol::{ClusterVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -33,7 +33,6 @@ pub use self::edit::{Edit, Update};
 pub use self::log::ManifestLog;
 pub(crate) use self::replay::separate_damage;
 use self::salvage::Damage;
-use crate::envelope::{FIRST_FORMAT, FORMAT_WITH_HEADS};
 use crate::error::{Error, Result};
 use crate::layer::{Layer, LayerId};
 use crate::stream::StreamPosition;
@@ -145,28 +144,6 @@ impl Manifest {
     pub(crate) fn is_end_damaged(&self) -> bool {
         self.damaged_until.is_some()
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
-    }
-
-    /// Whether the archive stores redundant copies of manifest edits, pins and the header, and also
-    /// the time that `ExpiryClock` has confirmed. These features need cluster version 3.
-    pub(crate) fn keeps_copies(&self) -> bool {
-        self.shape.version.has(Feature::ArchiveCopies)
-    }
-
-    /// Whether the archive stores each journal's last commit timestamp (its head) as part of the
-    /// stream position. Storing the heads needs cluster version 3.
-    pub(crate) fn stores_heads(&self) -> bool {
-        self.shape.version.has(Feature::JournalHeads)
-    }
-
-    /// Whether the archive has a key ring if it is encrypted.
-    pub(crate) fn has_key_ring(&self) -> bool {
-        self.shape.version.has(Feature::ArchiveKeyRing)
-    }
-
-    /// The archive format version in which this manifest and its edits are written.
-    fn frame_format(&self) -> u8 {
-        if self.stores_heads() { FORMAT_WITH_HEADS } else { FIRST_FORMAT }
     }
 
     pub(crate) fn has_expired_data(&self) -> bool {

@@ -7,15 +7,8 @@ use crate::key::Key;
 use crate::key_ring::KeyRing;
 
 fn key_ring(archive: &Archive) -> Result<&KeyRing> {
-    let Some(ring) = archive.objects().key_ring() else {
-        return Err(Error::Invalid(format!("the archive at {archive} is not encrypted")));
-    };
-    if !archive.refresh()?.has_key_ring() {
-        return Err(Error::Invalid(
-            "changing the key needs cluster version 4; finalize the upgrade first".to_owned(),
-        ));
-    }
-    Ok(ring)
+    let refusal = || Error::Invalid(format!("the archive at {archive} is not encrypted"));
+    archive.objects().key_ring().ok_or_else(refusal)
 }
 
 /// Writes an edit with the ring's newest secret. The archiver must read it before its own next edit,

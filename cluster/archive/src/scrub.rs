@@ -81,7 +81,7 @@ impl Scrubber {
     /// verifies the checksums of the next few files. Returns the pause before the next round.
     fn round(&mut self, archive: &Archive) -> Result<Duration> {
         let objects = archive.objects();
-        if let Some(damage) = objects.repair_header(archive.manifest().keeps_copies())? {
+        if let Some(damage) = objects.repair_header()? {
             archive.note_repair(&damage);
         }
         if let Some(ring) = objects.key_ring() {

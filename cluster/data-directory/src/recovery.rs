@@ -189,8 +189,7 @@ fn survey(
 }
 
 fn applied_entries(member: &Member) -> (Timestamp, Vec<AppliedEntries>) {
-    let version = member.membership().version().get();
-    AppliedEntries::of(member.storage(), member.shards().shard_count(), version)
+    AppliedEntries::of(member.storage(), member.shards().shard_count())
 }
 
 fn edit_log(directory: &Path, identity: &Identity, plan: &Plan) -> Result<(), Exit> {

@@ -33,7 +33,7 @@ use protocol::adjudication::Commit;
 use protocol::delivery::DeliverySink;
 use protocol::key::ShardMap;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, JournalId, Timestamp};
+use protocol::{JournalId, Timestamp};
 use runtime::Clock;
 use storage::scattered::Scattered;
 use storage::{Storage, StorageOptions};
@@ -338,8 +338,8 @@ impl Member {
         }
     }
 
-    /// Begins a comparison of all replicas. Fails if the cluster version does not allow one.
-    pub fn compare_replicas(&self) -> Result<Comparison, String> {
+    /// Begins a comparison of all replicas.
+    pub fn compare_replicas(&self) -> Comparison {
         Comparison::new(self.context.clone())
     }
 
@@ -397,14 +397,10 @@ impl Member {
     /// then on, the node gains and drops slots.
     pub async fn register(&self, description: &JoinRequest) -> Result<(), NodeError> {
         let mut own = description.record(self.membership().node_id());
-        own.is_ephemeral =
-            self.is_ephemeral && self.membership().version().has(Feature::EphemeralNodes);
-        let has_limits = self.membership().version().has(Feature::CommitLimits);
+        own.is_ephemeral = self.is_ephemeral;
         let mutation = self.context.hooks.mutation();
-        own.commit_bytes = self
-            .budget
-            .commit_bytes
-            .filter(|_| has_limits && mutation != Some(Mutation::HideCommitLimit));
+        own.commit_bytes =
+            self.budget.commit_bytes.filter(|_| mutation != Some(Mutation::HideCommitLimit));
         // If the node was started without `--locality`, keep the locality in its membership row.
         if own.locality == Locality::default()
             && let Some(known) = self.membership().get(own.node)
@@ -428,10 +424,6 @@ impl Member {
         self.heartbeats().set_in_service(true);
         self.mover_started.call_once(|| {
             runtime::spawn(Mover::new(self.context.clone(), self.changes.clone()).run());
-            if let Some(bytes) = self.budget.commit_bytes.filter(|_| !has_limits) {
-                let (membership, changes) = (self.membership().clone(), self.changes.clone());
-                runtime::spawn(budget::publish_after_upgrade(membership, changes, bytes));
-            }
         });
         // Delay this node's readiness until the node that it replaces is no longer a Raft voter, and
         // until this node has its rows. This matters when an operator replaces disks one by one, and

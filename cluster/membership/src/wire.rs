@@ -26,7 +26,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     decode_prefix(bytes).map(|(message, _)| message)
 }
 
-/// Decodes an appended field, or returns its default if an older binary left it out.
+/// Decodes an appended field, or returns its default if the sender has left it out.
 pub fn take_optional<T: DeserializeOwned + Default>(trailing: &mut &[u8]) -> Result<T, String> {
     if trailing.is_empty() {
         return Ok(T::default());

@@ -148,7 +148,6 @@ impl fmt::Display for Item {
                 format!("a backup retention of {}d", *amount as f64 / DAY_SECONDS)
             }
             Some(Part::Backup) => format!("backup {name}"),
-            Some(Part::Slots) if name.is_empty() => "the replication slots".to_owned(),
             Some(Part::Slots) => format!("the replication slot {name}"),
             Some(Part::Subscriptions) => format!("the CA file of subscription {name}"),
             None => format!("{part} {name}"),

@@ -194,16 +194,10 @@ impl Store {
         Ok(self.source.storage.written_at(&key(STATE))?)
     }
 
-    /// Whether `position.heads` still has to be filled in. That field holds the timestamp of each
-    /// journal's last commit. Always false if the cluster version does not support the field.
-    pub fn lacks_heads(&self, position: &StreamPosition) -> bool {
-        position.heads.is_empty() && self.version.has(Feature::JournalHeads)
-    }
-
-    /// If [`Store::lacks_heads`] is true for `position`, adds the timestamp of each journal's last
-    /// commit to it. `position` must be a position in this cluster's own journals.
+    /// Adds the timestamp of each journal's last commit to `position`, unless it has them. It must
+    /// be a position in this cluster's own journals.
     pub async fn with_heads(&self, position: StreamPosition) -> Result<StreamPosition> {
-        if !self.lacks_heads(&position) {
+        if !position.heads.is_empty() {
             return Ok(position);
         }
         let journals = self.source.journals.clone();
@@ -243,9 +237,7 @@ impl Store {
             if timeline.is_some_and(|timeline| timeline.start == position) {
                 let start = self.with_heads(position).await?;
                 after = decide(before.as_ref(), &start)?;
-                if self.version.has(Feature::SlotsOnStandbys) {
-                    after = after.map(|new| Record { state: new.state.with_feed_offset(), ..new });
-                }
+                after = after.map(|new| Record { state: new.state.with_feed_offset(), ..new });
             }
             let Some(after) = after else { return Ok(Updated { record: before, commit: None }) };
             let request = self.request(tau, changes_at(tau)?.borrow(), before.as_ref(), &after);

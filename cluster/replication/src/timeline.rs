@@ -83,7 +83,7 @@ pub struct Checkpoint {
     pub marker: Option<Attempt>,
     /// A hash of the last commit timestamps of all journals. It distinguishes two histories that
     /// have the same `last_write`. The hash is computed as of `last_write`, or as of the primary's
-    /// takeover if that primary has not written yet. It is `None` before cluster version 3.
+    /// takeover if that primary has not written yet. It is `None` for a position without heads.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -134,8 +134,8 @@ impl Checkpoint {
     }
 
     /// Whether `tau` is the timestamp of this checkpoint's last write or of its last commit. The
-    /// last commit matters for checkpoints from release 0.2.0. That release does not update
-    /// `last_write` for the commit that stops writes for a switchover.
+    /// last commit matters for a stored checkpoint whose `last_write` leaves out the commit that
+    /// stops writes for a switchover.
     pub fn ends_at(&self, tau: Timestamp) -> bool {
         self.last_write == tau || self.position.last_commit.is_some_and(|(_, last)| last == tau)
     }

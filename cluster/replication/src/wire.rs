@@ -7,7 +7,7 @@ use bytes::Bytes;
 use change_feed::standby::SentSlots;
 use futures::FutureExt;
 use protocol::transaction::DecidedTransaction;
-use protocol::{ClusterVersion, Feature, Timestamp};
+use protocol::{ClusterVersion, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use transport::{StreamReceiver, StreamSender};
@@ -47,7 +47,6 @@ pub enum Request {
     /// Forwards a client's CancelRequest. The reply is empty.
     Cancel { header: Header, process_id: i32, key: Vec<u8> },
     /// Tells the receiving cluster that the sender has removed it as a standby. The reply is empty.
-    /// Requires cluster version 3.
     Removal { header: Header },
     /// Asks the primary to store what a standby node's access record has that is newer. The reply is
     /// empty. Requires [`protocol::Feature::ClusterAccess`].
@@ -85,11 +84,6 @@ impl Description {
 
 /// Fails unless a standby whose binary supports `supported` can follow a primary at `active`.
 pub fn check_versions(active: ClusterVersion, supported: ClusterVersion) -> Result<()> {
-    if !active.has(Feature::Standbys) {
-        return Err(Error::Refused(format!(
-            "standbys need cluster version 2, but the primary is at {active}; upgrade it and run quorate cluster finalize"
-        )));
-    }
     if active > supported {
         return Err(Error::Refused(format!(
             "incompatible version: rows are written at cluster version {active}, but the standby's binary supports only {supported}"
@@ -151,7 +145,7 @@ pub enum Message {
         range: Range,
         rows: Vec<(Bytes, Bytes)>,
     },
-    /// Takes the place of `Batch` while the primary has replication slots, from cluster version 6.
+    /// Takes the place of `Batch` while the primary has replication slots.
     /// `slots` is their state at `end` or later.
     Transactions {
         slots: SentSlots,
@@ -244,21 +238,18 @@ impl Inbox {
 mod tests {
     use super::*;
 
-    /// The primary's cluster version must be at least 2, and no newer than the standby's binary
-    /// supports.
     #[test]
     fn standby_rejects_a_primary_with_an_unsupported_cluster_version() {
         let refusal = |active, supported| {
             let checked = check_versions(ClusterVersion(active), ClusterVersion(supported));
             checked.err().map(|error| error.to_string())
         };
-        assert_eq!([refusal(2, 2), refusal(2, 3)], [None, None]);
-        assert!(refusal(1, 2).is_some_and(|text| text.contains("quorate cluster finalize")));
-        assert!(refusal(3, 2).is_some_and(|text| text.contains("incompatible version")));
+        assert_eq!([refusal(6, 6), refusal(6, 7)], [None, None]);
+        assert!(refusal(7, 6).is_some_and(|text| text.contains("incompatible version")));
     }
 
     #[test]
-    fn standby_position_stays_wire_compatible_with_cluster_version_2() {
+    fn standby_position_is_encoded_with_and_without_a_digest() {
         let heads = [(protocol::JournalId(0), Timestamp(9))].into_iter().collect();
         let old = Checkpoint::of_snapshot(Default::default(), Default::default());
         let position = archive::stream::StreamPosition { heads, ..Default::default() };

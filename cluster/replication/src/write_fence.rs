@@ -16,12 +16,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use change_feed::applied::is_message;
 use change_feed::lineage::read_only_key;
+use protocol::TransactionId;
 use protocol::adjudication::Commit;
 use protocol::journal::BoxFuture;
 use protocol::key::{REPLICATION_TABLE, SLOT_TABLE, table_of};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{CommitRequest, Outcome, Refusal, SchemaUse, TransactionStatus};
-use protocol::{ActiveVersion, Feature, TransactionId};
 
 use crate::batch::is_replicated;
 use crate::error::Result;
@@ -31,28 +31,21 @@ use crate::{outcomes, store};
 /// time may be later than the transaction's commit timestamp, but by no more than this margin.
 const ID_MARGIN_NANOS: u64 = 1_000_000_000;
 
+/// Whether standbys get the row, as they do replication slots and logical messages.
+fn covers(key: &[u8]) -> bool {
+    is_replicated(key) || table_of(key) == Some(SLOT_TABLE) || is_message(key)
+}
+
 #[derive(Clone)]
 pub struct WriteFence {
     commits: Arc<dyn Commit>,
     storage: Arc<dyn ReadStorage>,
     read_only_key: Bytes,
-    version: Option<ActiveVersion>,
 }
 
 impl WriteFence {
     pub fn new(commits: Arc<dyn Commit>, storage: Arc<dyn ReadStorage>) -> WriteFence {
-        WriteFence { commits, storage, read_only_key: read_only_key(), version: None }
-    }
-
-    /// Also fences replication slots and logical messages, once `version` sends them to standbys.
-    pub fn covering_feed(self, version: ActiveVersion) -> WriteFence {
-        WriteFence { version: Some(version), ..self }
-    }
-
-    fn covers(&self, key: &[u8]) -> bool {
-        is_replicated(key)
-            || (table_of(key) == Some(SLOT_TABLE) || is_message(key))
-                && self.version.iter().any(|version| version.has(Feature::SlotsOnStandbys))
+        WriteFence { commits, storage, read_only_key: read_only_key() }
     }
 
     /// Finds the status of a transaction. Searches this cluster's own outcomes, and the commits
@@ -100,7 +93,7 @@ impl WriteFence {
             None => self.commits.commit(request),
         };
         let added = request.row_deltas.iter().map(|row_delta| &row_delta.key[..]);
-        if !request.writes.iter().map(|write| write.key).chain(added).any(|key| self.covers(key)) {
+        if !request.writes.iter().map(|write| write.key).chain(added).any(covers) {
             return forward(request);
         }
         let refusal = match self.storage.get(&self.read_only_key, request.tau_start) {

@@ -65,9 +65,9 @@ pub enum GroupRequest {
     Transfer(TransferLeaderRequest<JournalTypes>),
     /// A learner asks a member in its region for the entries that the leader has left out.
     Fetch(Omitted),
-    /// Needs `Feature::WalHoles`.
+    /// Asks for the state of the receiver's log.
     Status,
-    /// Asks for the entries that the sender's log lacks. Needs `Feature::WalHoles`.
+    /// Asks for the entries that the sender's log lacks.
     Copies(Vec<EntryId>),
 }
 

@@ -181,9 +181,7 @@ impl Repair {
         let mut progress =
             Progress { leader_seen, blocked: None, warned: None, has_news: false, last };
         while (self.is_short() || !log.holes(group, 0, 1).is_empty()) && log.refusal().is_none() {
-            if log.may_copy() {
-                self.round(&mut progress).await;
-            }
+            self.round(&mut progress).await;
             sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
         }
@@ -370,7 +368,7 @@ impl Repair {
             return;
         }
         let (log, group) = (&self.log, self.journal.0);
-        let Some(doubt) = log.sought(group).filter(|_| log.may_copy()) else { return };
+        let Some(doubt) = log.sought(group) else { return };
         let peers: BTreeSet<u64> = voters.iter().chain(&self.peers).copied().collect();
         let answers = join_all(peers.iter().map(|node| self.ask(*node))).await;
         let answers: BTreeMap<u64, LogStatus> = answers.into_iter().flatten().collect();

@@ -14,8 +14,6 @@
 //! The last is checked after a start, before the learner gets any message. Its response could otherwise
 //! bring a later term, beyond which the only voter would elect itself at once.
 //!
-//! All checks need `Feature::WalHoles`. Without it, any follower may revert.
-//!
 //! Upholds: D1, R2
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +82,6 @@ impl Reversions {
 
     pub fn connect(&self, raft: RaftGroup) {
         if only_voter::votes_alone(&raft, &self.log, self.journal)
-            && self.log.may_copy()
             && !Mutation::TrustLearners.is_active()
         {
             let config = raft.server_metrics().borrow_watched().membership_config.clone();
@@ -125,7 +122,7 @@ impl Reversions {
     /// Whether openraft may learn that `follower` lacks the entry at `index`.
     pub async fn admit_conflict(self: Arc<Self>, follower: u64, index: u64) -> bool {
         let Some(raft) = self.raft.get() else { return false };
-        let is_checked = self.log.may_copy() && !Mutation::AllowAnyReversion.is_active();
+        let is_checked = !Mutation::AllowAnyReversion.is_active();
         let is_reversion = Some(index) <= matched_index(raft, follower);
         let confirmed = confirmed_index(raft, follower).filter(|_| is_checked && is_reversion);
         if let Some(confirmed) = confirmed
@@ -148,7 +145,7 @@ impl Reversions {
 
     /// Whether this leader may send entries to `follower` again. Stops the WAL if it is an old copy.
     pub async fn may_resume(&self, follower: u64) -> bool {
-        let is_checked = self.log.may_copy() && !Mutation::LeadAsOldCopy.is_active();
+        let is_checked = !Mutation::LeadAsOldCopy.is_active();
         let Some(raft) = self.raft.get().filter(|_| is_checked) else { return true };
         if self.check_own_log(raft, follower).await.is_none() {
             return false;

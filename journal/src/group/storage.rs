@@ -83,7 +83,7 @@ impl GroupLog {
             Ok(found) => return decode(found).map(Some),
             Err(error) => error,
         };
-        let may_repair = log.may_copy() && log.shared.has_peers.load(Ordering::Relaxed);
+        let may_repair = log.shared.has_peers.load(Ordering::Relaxed);
         if !may_repair || !is_damaged(&error) || log.refusal().is_some() {
             return Err(error);
         }

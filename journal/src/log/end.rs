@@ -13,8 +13,7 @@
 //! copy   | crc of the contents | length of the contents | contents, in postcard |
 //! ```
 //!
-//! Releases up to 0.4.0 read neither place. They begin a new segment at each start, so what is
-//! recorded here stays true after a rollback.
+//! Stored data may have segments that neither place describes. They follow those that are recorded.
 //!
 //! Syncing the end file for every batch would be a second sync for each commit. The header alone
 //! would be lost with its segment, and would leave the last batch in doubt after a kill. A node

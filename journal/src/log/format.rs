@@ -50,9 +50,9 @@ pub enum RecordKind {
     /// Marks the end of a checkpoint. A checkpoint is written at the start of a segment, and
     /// repeats every Raft group's vote, purge position and snapshot.
     Checkpoint = 7,
-    /// The contents of an entry that is [damaged or missing](super::holes). Needs `Feature::WalHoles`.
+    /// The contents of an entry that is [damaged or missing](super::holes).
     Copy = 8,
-    /// The payload is the term of the entry before this one. Needs `Feature::WalHoles`.
+    /// The payload is the term of the entry before this one.
     Link = 9,
 }
 

@@ -105,12 +105,6 @@ pub(crate) fn is_damaged(error: &io::Error) -> bool {
 }
 
 impl Log {
-    /// Whether the cluster version allows outlines, copies and the requests for them.
-    pub(crate) fn may_copy(&self) -> bool {
-        let version = self.shared.config.version.as_ref();
-        version.is_none_or(|version| version.has(protocol::Feature::WalHoles))
-    }
-
     pub(crate) fn is_hole(&self, group: u32, index: u64) -> bool {
         self.shared.state.lock().groups.get(&group).is_some_and(|it| it.holes.contains(&index))
     }

@@ -69,10 +69,8 @@ impl Log {
                 _ if is_damage(&error) => error.to_string(),
                 _ => return Err(OpenError::files(file, "read")(error)),
             };
-            let has_holes = self.may_copy() && {
-                self.leave_damaged(sequence);
-                self.find_holes(sequence, &file, proceed)
-            };
+            self.leave_damaged(sequence);
+            let has_holes = self.find_holes(sequence, &file, proceed);
             if has_holes || !is_damaged {
                 found.get_or_insert(OpenError::Corrupt { file, offset, problem });
             }

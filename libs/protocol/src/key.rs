@@ -20,8 +20,8 @@ pub const PRIMARY_INDEX: u16 = 1;
 pub const LARGE_VALUE_INDEX: u16 = u16::MAX;
 /// Ids below this are system tables, such as [`DESCRIPTOR_TABLE`].
 pub const FIRST_USER_TABLE: u32 = 1_000;
-/// Holds the contents of the staged blocks of large transactions, from cluster version 4 on. Unlike a
-/// system table, it is divided into slots. No relation can get this id, because it is a system OID.
+/// Holds the contents of the staged blocks of large transactions. Unlike a system table, it is
+/// divided into slots. No relation can get this id, because it is a system OID.
 pub const STAGED_CONTENT_TABLE: TableId = TableId(1_020);
 /// Table ids from this value upwards are temporary tables, which belong to one session and have no
 /// stored descriptor. The upper half of such an id identifies the node process that allocated it,
@@ -55,7 +55,6 @@ pub fn prefix(table: TableId, index: u16) -> [u8; PREFIX_BYTES] {
 
 /// Returns the key of a range tombstone. A commit that writes a value to this key deletes all
 /// previously committed rows whose keys start with `rows`, the prefix of a table or an index.
-/// Requires cluster version 2.
 pub fn range_deletion_key(rows: &[u8]) -> Vec<u8> {
     [&prefix(RANGE_DELETION_TABLE, PRIMARY_INDEX)[..], rows].concat()
 }

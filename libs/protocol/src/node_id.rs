@@ -2,7 +2,6 @@
 //!
 //! A node id is never reused, and a certificate names one id. So the certificate of node 3 is also
 //! valid for its successors 1000003, 2000003 and so on. To Raft, each of these is a new node.
-//! Successor ids need cluster version 3.
 
 /// The amount that is added to a node's id to get its successor id. An original id is below this
 /// number.

@@ -1,8 +1,7 @@
 //! The reasons for refusing a commit, and their wire format.
 //!
-//! For compatibility with earlier releases, some reasons are sent as a fixed text inside
-//! `Unavailable`. The `Serialize` and `Deserialize` implementations here are the only code that
-//! converts between those texts and the variants.
+//! Some reasons are sent as a fixed text inside `Unavailable`. The `Serialize` and `Deserialize`
+//! implementations here are the only code that converts between those texts and the variants.
 
 use std::fmt;
 
@@ -65,7 +64,7 @@ pub enum Unavailability {
 // The texts that represent `NotLeader` and `LeadershipLost` on the wire. They must not change.
 const NOT_LEADER_TEXT: &str = "this node does not lead the journal";
 const LEADERSHIP_LOST_TEXT: &str = "a journal lost its leader before it accepted the transaction";
-/// Cluster version 1 has no [`Refusal::DiskFull`], so it is sent as `Unavailable` with this code.
+/// [`Refusal::DiskFull`] is sent as `Unavailable` with this code.
 const DISK_FULL_CODE: &str = "(53100)";
 
 impl fmt::Display for Unavailability {
@@ -125,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commit_refusals_keep_the_wire_texts_of_earlier_releases() {
+    fn commit_refusals_keep_their_wire_texts() {
         const UNAVAILABLE_TAG: u8 = 5;
         for (refusal, text) in [
             (Refusal::NOT_LEADER, "this node does not lead the journal"),

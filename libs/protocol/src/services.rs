@@ -3,6 +3,7 @@
 /// The number by which the transport dispatches a message to a service.
 ///
 /// Numbers are part of the wire format: never change or reuse one. The compiler rejects duplicates.
+/// Number 4 is retired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
 pub enum ServiceId {
@@ -15,8 +16,6 @@ pub enum ServiceId {
     /// Reports the journal positions that a node has flushed to storage, so that the Raft logs can
     /// be trimmed.
     Trim = 3,
-    /// Transfers a storage snapshot in the format of cluster version 1.
-    Snapshot = 4,
     /// A starting node announces its address to the other nodes.
     Address = 5,
     /// Subscriptions to closed timestamps, and the closed timestamps that leaders push to
@@ -90,7 +89,6 @@ mod tests {
             (ServiceId::Journal, 1),
             (ServiceId::Shard, 2),
             (ServiceId::Trim, 3),
-            (ServiceId::Snapshot, 4),
             (ServiceId::Address, 5),
             (ServiceId::ClosedTimestampPush, 8),
             (ServiceId::StaleDataCheck, 9),

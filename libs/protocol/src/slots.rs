@@ -1,8 +1,8 @@
 //! Sets of hash slots: the rows that a node holds, gains or is asked for.
 //!
-//! A [`StorageShard`] is a set whose slots are adjacent. It is the form that operators write, and the
-//! only one that is stored or sent below cluster version 3. System rows have no slot, and belong to
-//! every set, as do the rows of a table that is [placed](Placement) on every node.
+//! A [`StorageShard`] is a set whose slots are adjacent. It is the form that operators write.
+//! System rows have no slot, and belong to every set, as do the rows of a table that is
+//! [placed](Placement) on every node.
 
 use std::fmt;
 use std::ops::{BitAnd, BitAndAssign, BitOr, BitOrAssign, Sub, SubAssign};

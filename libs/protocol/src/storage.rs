@@ -306,8 +306,7 @@ pub trait ReadStorage: Send + Sync {
     fn locks_logged_at(&self) -> Timestamp;
 
     /// Returns those of `keys` that changed in the interval `(before, after]`, in the order given.
-    /// A key has changed if any version in the interval differs from its value at `before`. Below
-    /// cluster version 3, only the values at `before` and `after` are compared for remote rows.
+    /// A key has changed if any version in the interval differs from its value at `before`.
     fn changed_keys(
         &self,
         keys: &[Bytes],

@@ -3,8 +3,7 @@
 //!
 //! A node that is waiting to join rejects every handshake with [`RejectCode::NoCluster`], so any
 //! other reply comes from a member. If the waiting node is about to create a cluster, it appends a
-//! random number (its [`Claim`]) to the text of the rejection. Older versions treat that number as
-//! part of the text.
+//! random number (its [`Claim`]) to the text of the rejection.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;

@@ -58,8 +58,7 @@ pub enum RejectCode {
     Busy,
     /// The dialer was permanently removed from the cluster.
     Decommissioned,
-    /// The acceptor has not joined a cluster yet. A dialer that runs an older binary cannot decode
-    /// this code, and retries the connection.
+    /// The acceptor has not joined a cluster yet.
     NoCluster,
 }
 

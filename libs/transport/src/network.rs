@@ -70,7 +70,7 @@ struct Inner {
     closing: watch::Sender<bool>,
     /// Changes whenever a failed attempt to connect leaves a peer without a connection.
     dial_failures: watch::Sender<()>,
-    may_relay: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    may_relay: OnceLock<bool>,
 }
 
 /// Why a call to the join service failed. The caller connects without claiming to be a member of
@@ -257,10 +257,10 @@ impl Network {
         peer.connection_error()
     }
 
-    /// Allows connections to be relayed through other nodes when a direct link is down, as long as
-    /// `allowed` returns true. Calls after the first are ignored.
-    pub fn relay_when(&self, allowed: impl Fn() -> bool + Send + Sync + 'static) {
-        let _ = self.inner.may_relay.set(Box::new(allowed));
+    /// Decides whether connections are relayed through other nodes when a direct link is down. Until
+    /// the first call they are not, and later calls are ignored.
+    pub fn set_relaying(&self, is_allowed: bool) {
+        let _ = self.inner.may_relay.set(is_allowed);
     }
 
     /// The node that relays the connection to `node`. Returns `None` if the connection is direct,
@@ -431,7 +431,7 @@ impl Inner {
     }
 
     fn may_relay(&self) -> bool {
-        self.may_relay.get().is_some_and(|allowed| allowed())
+        self.may_relay.get() == Some(&true)
     }
 
     fn address_of(&self, node: u64) -> Result<String, Refusal> {

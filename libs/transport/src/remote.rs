@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::config::{Class, TransportConfig};
 use crate::error::CallError;
-use crate::handshake::{self, DialError};
-use crate::hello::{OTHER_CLUSTER, RejectCode};
+use crate::handshake::{self};
+use crate::hello::OTHER_CLUSTER;
 use crate::link::{Link, Timeouts};
 use crate::network::JoinCallError;
 use crate::service::{Caller, Services};
@@ -42,15 +42,9 @@ impl RemoteLink {
         let address = config.address_overrides.get(address).map_or(address, String::as_str);
         let sockets = config.remote_sockets.as_ref();
         let dialed = handshake::dial(&config, sockets, address, 0, Class::Bulk).await;
-        let established = dialed.map_err(|failure| {
-            let reason = match failure {
-                DialError::Rejected { code: RejectCode::Cluster, .. } => {
-                    "incompatible version: the node's binary does not support standby clusters"
-                        .to_owned()
-                }
-                _ => failure.to_string(),
-            };
-            JoinCallError { reason, is_permanent: failure.is_permanent() }
+        let established = dialed.map_err(|failure| JoinCallError {
+            reason: failure.to_string(),
+            is_permanent: failure.is_permanent(),
         })?;
         let caller = Caller { node: established.node, version: established.version };
         let link =

@@ -26,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// After a gap of its own, the leader asks this often, because the gaps of its peers may end later.
 const ROUNDS: u32 = 15;
 
-/// The part of a status document that is needed here. Earlier releases report no gaps.
+/// The part of a status document that is needed here. A node may leave out its gaps.
 #[derive(Deserialize)]
 struct PeerStatus {
     #[serde(default)]

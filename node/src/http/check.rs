@@ -151,7 +151,7 @@ fn report_bad_file(status: &NodeStatus, object: &str, reason: &str, reporter: &m
 /// Fails, after it has reported the differences, if a node could not take part.
 fn compare_replicas(status: &NodeStatus, reporter: &mut Reporter) -> SqlResult<()> {
     let incomplete = |why: String| SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, why);
-    let mut comparison = status.member.compare_replicas().map_err(incomplete)?;
+    let mut comparison = status.member.compare_replicas();
     let runtime = tokio::runtime::Handle::current();
     reporter.totals().replica_bytes = Some(0);
     while runtime.block_on(comparison.step()).is_some() {

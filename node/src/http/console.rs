@@ -21,7 +21,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use membership::{Member, wire};
 use parking_lot::Mutex;
-use protocol::{Feature, ServiceId};
+use protocol::ServiceId;
 use query_processor::CatalogDirectory;
 use transport::{Caller, Class, Route, Service};
 use web_console::history::Recorder;
@@ -140,10 +140,9 @@ impl Host for NodeHost {
         Box::pin(async move {
             let (member, own) = (&self.status.member, self.status.node_id);
             let known_slot = |node| known.get(&node).copied().unwrap_or(0);
-            let may_ask = member.membership().version().has(Feature::ConsoleReports);
             let peers =
                 member.membership().nodes().into_iter().map(|record| record.node).filter(|node| {
-                    may_ask && *node != own && member.heartbeats().last_response(*node).is_some()
+                    *node != own && member.heartbeats().last_response(*node).is_some()
                 });
             let others = join_all(peers.map(|node| self.ask(node, known_slot(node)))).await;
             let own = (own, self.report(known_slot(own)));

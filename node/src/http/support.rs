@@ -2,8 +2,6 @@
 //!
 //! The reports travel over the node transport, because the HTTP ports may be loopback-only, and a
 //! witness or a drained node cannot check a role. The request is the console's, with a trailing field.
-//! So it needs no cluster version, and works during an upgrade: a node of an earlier release ignores
-//! the field, and answers with the console's report, which has the status.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -55,13 +53,9 @@ async fn report_of(reporter: Arc<Reporter>, node_id: u32) -> NodeReport {
     let (membership, request) = (reporter.status.member.membership(), (known_slot, wants_support));
     let json = membership.call::<String>(route, &request, PEER_TIMEOUT).await;
     let parse = |json: String| serde_json::from_str(&json).map_err(|error| error.to_string());
-    let mut report: NodeReport = json.and_then(parse).unwrap_or_else(|reason| {
+    let report: NodeReport = json.and_then(parse).unwrap_or_else(|reason| {
         let problem = format!("no answer ({})", redaction::without_values(&reason));
         NodeReport { problem: Some(problem), ..NodeReport::default() }
     });
-    if let (Some(status), None) = (&mut report.status, &report.options) {
-        redaction::remove_credentials(status);
-        report.problem = Some("its release reports only the status".to_owned());
-    }
     NodeReport { node_id, ..report }
 }

@@ -45,8 +45,7 @@ impl Cluster for MemberCluster {
 
     fn broadcast(&self, report: Bytes) {
         for node in self.member.membership().peers() {
-            // Errors are ignored, because the next report replaces a lost one. Older binaries
-            // without the backup service ignore reports.
+            // Errors are ignored, because the next report replaces a lost one.
             let route = Route { node, class: Class::Control, service: ServiceId::Backup };
             let _ = self.member.network().notify(route, report.clone());
         }

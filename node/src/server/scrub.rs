@@ -31,7 +31,7 @@ fn pause_after(work: Duration) -> Duration {
 /// Starts the passes, which run until the runtime shuts down. `interval` is [`Duration::MAX`] for never.
 pub fn start(status: Arc<NodeStatus>, interval: Duration) -> Result<(), Exit> {
     let member = status.member.clone();
-    runtime::spawn(async move { member.repair_wal().await });
+    runtime::spawn(async move { member.recheck_damaged_wal().await });
     runtime::spawn(super::lost_rows::run(Arc::clone(&status)));
     if interval == Duration::MAX {
         return Ok(());
@@ -105,9 +105,8 @@ pub async fn restart_after_repair(member: &Member, exit: Exit) -> Exit {
 async fn compare_replicas(member: Arc<Member>, interval: Duration) {
     tokio::time::sleep(interval.min(FIRST_COMPARISON)).await;
     loop {
-        if let Ok(mut comparison) = member.compare_replicas()
-            && comparison.is_due_here()
-        {
+        let mut comparison = member.compare_replicas();
+        if comparison.is_due_here() {
             while let Some(work) = comparison.step().await {
                 tokio::time::sleep(pause_after(work)).await;
             }

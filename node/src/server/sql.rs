@@ -171,8 +171,7 @@ fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) ->
     let Server { options, member, client_writes, .. } = server;
     let own =
         PendingReads { applied: member.storage().clone(), node: node.clone(), block_on: None };
-    let fence = WriteFence::new(member.commits().clone(), Arc::new(own))
-        .covering_feed(member.membership().version().clone());
+    let fence = WriteFence::new(member.commits().clone(), Arc::new(own));
     let first_write =
         FirstWriteCheck { commits: Arc::new(fence), client_writes: client_writes.clone() };
     let lease = options.transactions.large_commit_lease();

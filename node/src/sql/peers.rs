@@ -13,7 +13,7 @@ use membership::table::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{Feature, JournalId, ServiceId};
+use protocol::{JournalId, ServiceId};
 use query_processor::Services;
 use query_processor::peers::{self, PeerNetwork, Request, Response, Signal};
 use query_processor::services::diagnosis::Question;
@@ -93,9 +93,6 @@ impl PeerNetwork for Client {
     }
 
     fn nodes(&self) -> Vec<u32> {
-        if !self.membership.version().has(Feature::PeerSessions) {
-            return Vec::new();
-        }
         let mut nodes = self.membership.nodes();
         nodes.retain(|one| one.role.serves_sql() && one.state != NodeState::Joining);
         nodes.iter().map(|one| one.node).filter(|node| *node != self.membership.node_id()).collect()

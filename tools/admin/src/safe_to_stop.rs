@@ -5,15 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use exit::{Code, Exit};
-use membership::health::stop_check::{Answer, Journal, Verdict, View};
 use tokio::time::{Instant, sleep};
 use units::parse_duration;
 
-use crate::api::status::{Redundancy, StatusDocument};
 use crate::api::{CLUSTER_PATH, StopCommand};
 use crate::http_client::{self, Client};
 use crate::node_options::NodeOptions;
-use crate::status;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -56,33 +53,6 @@ async fn objection(node: &Client, command: &StopCommand) -> Result<Option<String
     match (reply.status().as_u16(), reply.text().await?) {
         (200, _) => Ok(None),
         (503, reason) => Ok(Some(reason)),
-        (400, _) => Ok(objection_by_status(&status::fetch(node).await?)),
         (_, reason) => Err(Exit::failure(reason)),
     }
-}
-
-/// A node of release 0.5.0 or earlier lacks the command. An upgrade installs the new binary before it stops
-/// that node, so the node is judged by its status.
-fn objection_by_status(document: &StatusDocument) -> Option<String> {
-    let own = document.node_id;
-    let answering = document.nodes.iter().filter(|one| one.round_trip_ms.is_some());
-    let journals = document.journals.iter().map(|one| Journal {
-        id: one.journal,
-        voters: one.voters.clone(),
-        is_changing: one.is_changing,
-    });
-    let view = View {
-        own,
-        journals: journals.collect(),
-        answers: answering.map(|one| (one.node_id, Answer::of_disk(one.disk))).collect(),
-        is_quorum_lost: document.state != "ready",
-        ..View::default()
-    };
-    if let Verdict::Tied(reason) | Verdict::Unsafe(reason) = view.verdict(false) {
-        return Some(reason);
-    }
-    let Redundancy { voters_available, voters_wanted, copies_wanted, .. } = document.redundancy;
-    let slots = document.sole_slots;
-    (slots > 0 && copies_wanted > 1 && voters_available > voters_wanted / 2)
-        .then(|| format!("node {own} has the only reachable copy of {slots} slots"))
 }

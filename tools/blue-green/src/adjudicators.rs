@@ -81,7 +81,7 @@ pub async fn run(options: &AdjudicatorsOptions, read: ReadOptions) -> Result<Rep
         timeout: *switch_timeout,
         dry_run: green.dry_run,
     };
-    let mut report = switch::run(Direction::Switch, &switching, read).await?;
+    let mut report = switch::run(Direction::Switch, &switching).await?;
     if matches!(report.outcome, Outcome::Done | Outcome::Unchanged) {
         report.message += &format!(", with {count} adjudicators");
     }

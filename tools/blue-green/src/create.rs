@@ -10,7 +10,6 @@ use admin::rollout::{agent, progress};
 use clap::Args;
 use data_directory::PASSWORD_FILE;
 use exit::{Code, Exit, from_io};
-use protocol::Feature;
 use replication::Outcome;
 use rollout::agent::process::{self, Launch, Spawned};
 use rollout::observation::Binary;
@@ -98,25 +97,16 @@ pub async fn run(binary: &Path, options: &GreenOptions, read: ReadOptions) -> Re
     if let Some(reason) = release.incompatibility(&identity) {
         return Err(Exit::failure(reason));
     }
-    if !protocol::ClusterVersion(identity.cluster_version).has(Feature::Standbys) {
-        return Err(Exit::failure(
-            "standbys need cluster version 2; upgrade blue with quorate rollout",
-        ));
-    }
     let topology: Topology = survey::fetch(&blue.http_addr, topology::PATH).await?;
     let own = topology.own_cluster().filter(|own| own.role == ClusterRole::Primary);
     let own = own.ok_or_else(|| Exit::failure("blue is not the primary"))?;
     let mut record = record(options, &green_dir, own)?;
-    let of_blue = super::options::of_cluster(own, read).await.map_err(|reason| {
+    let of_blue = super::options::of_cluster(own).await.map_err(|reason| {
         Exit::new(Code::NotReady, format!("could not read blue's options: {reason}"))
     })?;
-    let mut local = LocalNode::find(&blue_dir, &blue, read).await?;
+    let local = LocalNode::find(&blue_dir, &blue).await?;
     let authority = blue.secure.then(|| files::authority_folder(&local, options.ca_dir.as_deref()));
     let authority = authority.transpose()?;
-    // Without a report or a visible process, only the operator knows whether blue has `--ca-dir`.
-    if !local.options.contains_key("ca-dir") && local.sources.certs_dir.is_none() {
-        local.sources.ca_dir = options.ca_dir.as_ref().map(|folder| sibling(folder, ""));
-    }
     let beside = || crate::backup::archive_beside(local.backup.archive.as_ref()?);
     record.archive = record.archive.take().or_else(beside);
     let nodes = green_nodes(options, &green_dir, &record, own, &local, &of_blue, read)?;

@@ -15,10 +15,6 @@ use topology::{Cluster, ClusterRole, Topology};
 use crate::survey::fetch;
 
 const POLL: Duration = Duration::from_millis(50);
-/// A fixed wait that gives endpoints time to reroute writers. It lasts two of their poll intervals.
-/// It is needed for release 0.2.0, in which endpoints do not report where they route writers, and
-/// nodes do not keep such reports.
-const UNREPORTED_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns the current replication epoch of the cluster `primary`. The epoch is a number that rises
 /// with each change of primary. Fails unless all reachable SQL nodes of that cluster report that it
@@ -76,7 +72,6 @@ async fn retry<T, F: Future<Output = Result<T, String>>>(
 pub async fn wait(primary: &Cluster, standby: &Cluster, timeout: Duration) -> Result<(), String> {
     let limit = (Instant::now(), timeout);
     let epoch = retry(limit, || agreed_epoch(primary)).await?;
-    sleep(UNREPORTED_DELAY).await;
     retry(limit, || check_endpoints(primary, standby, epoch)).await
 }
 

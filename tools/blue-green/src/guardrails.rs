@@ -55,8 +55,7 @@ impl Side {
     /// Returns the active cluster version, and the latest cluster version that every node's binary
     /// supports.
     pub fn versions(&self) -> Option<(u32, u32)> {
-        let versions =
-            || self.nodes.iter().flatten().filter_map(|one| one.cluster_version.as_ref());
+        let versions = || self.nodes.iter().flatten().map(|one| &one.cluster_version);
         versions().map(|one| one.active).max().zip(versions().map(|one| one.supported).min())
     }
 }
@@ -122,7 +121,7 @@ mod tests {
             state: "ready".to_owned(),
             node_id: 1,
             storage: Storage { condition: "healthy".to_owned() },
-            cluster_version: Some(ClusterVersion { active: 2, supported: 2 }),
+            cluster_version: ClusterVersion { active: 6, supported: 6 },
             ..Status::default()
         };
         let cluster = topology::Cluster {
@@ -164,9 +163,9 @@ mod tests {
             ),
             (
                 |_, green| {
-                    status(green).cluster_version = Some(ClusterVersion { active: 3, supported: 3 })
+                    status(green).cluster_version = ClusterVersion { active: 7, supported: 7 }
                 },
-                "green is finalized at cluster version 3",
+                "green is finalized at cluster version 7",
             ),
         ];
         for (change, expected) in cases {

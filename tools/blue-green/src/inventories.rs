@@ -1,7 +1,5 @@
 //! The guardrail that compares what the two clusters have besides their rows.
 
-use std::path::Path;
-
 use admin::rollout::progress;
 use archive::service::Health;
 use exit::Exit;
@@ -9,53 +7,21 @@ use futures::future::join_all;
 use replication::inventory::{Inventory, PATH, Part};
 
 use crate::guardrails::{Direction, Side};
-use crate::local::{LocalNode, backup_status};
+use crate::local::backup_status;
 use crate::survey::{self, Survey};
-use crate::{Deployment, ReadOptions};
 
-/// The inventories of the nodes that serve SQL and answer. If their release reports none, that of the
-/// node on `data_dir` stands for all.
-async fn of_cluster(
-    color: &str,
-    side: &Side,
-    data_dir: &Path,
-    read: ReadOptions,
-) -> Result<Vec<Inventory>, Exit> {
+/// The inventories of the nodes that serve SQL and answer.
+async fn of_cluster(side: &Side) -> Result<Vec<Inventory>, Exit> {
     let nodes = side.cluster.nodes.iter().zip(&side.nodes);
     let nodes = nodes.filter(|(node, status)| node.sql_addr.is_some() && status.is_ok());
-    let asked = nodes.map(|(node, _)| survey::fetch_if_served(&node.http_addr, PATH));
-    let answers: Vec<Option<Inventory>> =
-        join_all(asked).await.into_iter().collect::<Result<_, _>>()?;
-    if answers.is_empty() || answers.iter().any(Option::is_some) {
-        return Ok(answers.into_iter().flatten().collect());
-    }
-    let identity = data_directory::identity(data_dir);
-    let identity = identity.filter(|identity| identity.cluster_id.to_string() == side.cluster.id);
-    let node = identity.and_then(|own| side.cluster.nodes.iter().find(|one| one.id == own.node_id));
-    let Some((node, running)) = node.zip(data_directory::running(data_dir)) else {
-        progress(&format!(
-            "warning: the files and backup settings of {color} are not compared: its release does not report them, and none of its nodes runs on {}",
-            data_dir.display()
-        ));
-        return Ok(Vec::new());
-    };
-    Ok(vec![LocalNode::find(data_dir, &running, read).await?.inventory(node).await?])
+    let asked = nodes.map(|(node, _)| survey::fetch(&node.http_addr, PATH));
+    join_all(asked).await.into_iter().collect()
 }
 
 /// Lists what the primary has and the cluster that would take over lacks, except for the parts in
 /// `allowed`.
-pub async fn violations(
-    deployment: &Deployment,
-    survey: &Survey,
-    direction: Direction,
-    allowed: &[String],
-    read: ReadOptions,
-) -> Vec<String> {
-    let (blue_dir, green_dir) = (deployment.blue_dir(), deployment.green_dir());
-    let (blue, green) = tokio::join!(
-        of_cluster("blue", &survey.blue, &blue_dir, read),
-        of_cluster("green", &survey.green, &green_dir, read)
-    );
+pub async fn violations(survey: &Survey, direction: Direction, allowed: &[String]) -> Vec<String> {
+    let (blue, green) = tokio::join!(of_cluster(&survey.blue), of_cluster(&survey.green));
     let (primary, standby) = match direction {
         Direction::Switch => (blue, green),
         // An unhealthy green must not prevent a rollback.

@@ -126,20 +126,14 @@ impl Guardrails {
     /// rollback does not compare the two clusters' start options, because it returns clients to the
     /// cluster that they used before. It does compare their inventories, because blue may have missed
     /// a revocation.
-    async fn violations(
-        &self,
-        deployment: &Deployment,
-        survey: &Survey,
-        direction: Direction,
-        read: ReadOptions,
-    ) -> Vec<String> {
+    async fn violations(&self, survey: &Survey, direction: Direction) -> Vec<String> {
         let limits = Limits { lag: self.max_lag, transaction_age: self.max_transaction_age };
         let mut found = survey.violations(direction, limits);
         if direction == Direction::Switch {
-            found.extend(options::violations(survey, &self.allow_different, read).await);
+            found.extend(options::violations(survey, &self.allow_different).await);
         }
         let allowed = &self.allow_different;
-        found.extend(inventories::violations(deployment, survey, direction, allowed, read).await);
+        found.extend(inventories::violations(survey, direction, allowed).await);
         found
     }
 }
@@ -206,17 +200,15 @@ impl BlueGreenCommand {
                 ("adjudicators", json, adjudicators::run(options, read).await)
             }
             Self::Status { deployment, guardrails } => {
-                ("status", deployment.json, switch::status(deployment, guardrails, read).await)
+                ("status", deployment.json, switch::status(deployment, guardrails).await)
             }
-            Self::Switch(options) => (
-                "switch",
-                options.deployment.json,
-                switch::run(Direction::Switch, options, read).await,
-            ),
+            Self::Switch(options) => {
+                ("switch", options.deployment.json, switch::run(Direction::Switch, options).await)
+            }
             Self::Rollback(options) => (
                 "rollback",
                 options.deployment.json,
-                switch::run(Direction::Rollback, options, read).await,
+                switch::run(Direction::Rollback, options).await,
             ),
         };
         let code = match result.as_ref().map(|report| report.outcome) {

@@ -1,4 +1,4 @@
-//! Finds the files and settings of a node that runs on this host, whatever its release.
+//! Finds the files and settings of a node that runs on this host.
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -7,19 +7,16 @@ use admin::api::backup::Request;
 use admin::api::{OPTIONS_PATH, STATUS_PATH};
 use archive::KeySource;
 use certificates::expiry::Chain;
-use certificates::revocation::Revoked;
 use data_directory::Running;
 use exit::{Exit, from_io};
 use gateway::HbaRules;
 use node_inventory::Sources;
-use node_inventory::describe::{self, Describer, Loaded, Sharing};
 use protocol::Feature;
-use replication::inventory::{Inventory, Item, Part};
 use rollout::agent::process::{self, Launch};
 use rollout::options::Options;
 use serde::Deserialize;
 
-use crate::{ReadOptions, survey};
+use crate::survey;
 
 pub struct LocalNode {
     /// Its paths are absolute.
@@ -45,28 +42,18 @@ pub fn is_of_store(variable: &OsStr) -> bool {
 pub async fn backup_status(http_addr: &str) -> Result<archive::service::Status, Exit> {
     #[derive(Deserialize)]
     struct Status {
-        #[serde(default)]
         backup: archive::service::Status,
     }
     survey::fetch::<Status>(http_addr, STATUS_PATH).await.map(|status| status.backup)
 }
 
 impl LocalNode {
-    pub async fn find(
-        data_dir: &Path,
-        running: &Running,
-        read: ReadOptions,
-    ) -> Result<LocalNode, Exit> {
+    pub async fn find(data_dir: &Path, running: &Running) -> Result<LocalNode, Exit> {
         let data_dir =
             data_dir.canonicalize().map_err(|error| from_io(data_dir, "find", &error))?;
         let launch = process::lock_holder(&data_dir)
             .and_then(|holder| Launch::of(holder, PathBuf::new()).ok());
-        // The node's own report is right even if its configuration file has changed, but releases up
-        // to 0.5.0 omit some paths.
-        let mut options = launch.as_ref().and_then(|launch| read(launch).ok()).unwrap_or_default();
-        let reported: Option<Options> =
-            survey::fetch_if_served(&running.http_addr, OPTIONS_PATH).await?;
-        options.extend(reported.unwrap_or_default());
+        let options: Options = survey::fetch(&running.http_addr, OPTIONS_PATH).await?;
         let directory = match &launch {
             Some(launch) => launch.directory.clone(),
             None => std::env::current_dir().map_err(|e| from_io(Path::new("."), "find", &e))?,
@@ -115,30 +102,5 @@ impl LocalNode {
             store_environment,
             directory,
         })
-    }
-
-    /// The inventory of a node whose release cannot report one. It has no subscriptions, and one item
-    /// for all replication slots.
-    pub async fn inventory(&self, node: &topology::Node) -> Result<Inventory, Exit> {
-        let own = self.sources.certificate_folder();
-        let revoked = Revoked::read(self.sources.ca_dir.as_deref().into_iter().chain([&*own]))?;
-        let addresses = [node.http_addr.clone(), node.node_addr.clone()];
-        let mut items = Describer::default().describe(&Loaded {
-            sources: &self.sources,
-            options: &self.options,
-            certificates: self.chain.clone().map(|chain| (chain, revoked)),
-            rules: &self.rules,
-            sharing: Sharing::default(),
-            addresses: &Vec::from_iter(node.sql_addr.clone().into_iter().chain(addresses)),
-        });
-        items.extend(describe::backup(&self.backup));
-        let metrics = admin::http_client::get(&node.http_addr, "/metrics").await?.text().await?;
-        let has_slots = metrics.lines().any(|line| {
-            line.starts_with("quorate_replication_slots{")
-                && !line.contains("invalid")
-                && !line.ends_with(" 0")
-        });
-        items.extend(has_slots.then(|| Item::new(Part::Slots, "")));
-        Ok(items.into())
     }
 }

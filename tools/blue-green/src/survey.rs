@@ -47,28 +47,13 @@ impl std::fmt::Display for ClusterReport {
     }
 }
 
+/// Fetches a JSON document from a node.
 pub async fn fetch<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Exit> {
-    let missing = || Exit::new(Code::NotReady, format!("http://{address}{path}: not found"));
-    fetch_if_served(address, path).await?.ok_or_else(missing)
-}
-
-/// Fetches a JSON document from a node. Returns `None` if the node's release does not have the
-/// route.
-pub async fn fetch_if_served<T: DeserializeOwned>(
-    address: &str,
-    path: &str,
-) -> Result<Option<T>, Exit> {
-    let text = async {
-        match http_client::get(address, path).await {
-            Ok(reply) if reply.status() == hyper::StatusCode::NOT_FOUND => Ok(None),
-            reply => body(reply).await.map(Some),
-        }
-    };
+    let text = async { body(http_client::get(address, path).await).await };
     match tokio::time::timeout(REQUEST_TIMEOUT, text).await {
-        Ok(Ok(None)) => Ok(None),
-        Ok(Ok(Some(text))) => serde_json::from_str(&text)
-            .map(Some)
-            .map_err(|error| http_client::no_answer(address, &error)),
+        Ok(Ok(text)) => {
+            serde_json::from_str(&text).map_err(|error| http_client::no_answer(address, &error))
+        }
         Ok(Err(reason)) => {
             Err(Exit::new(Code::NotReady, format!("http://{address}{path}: {reason}")))
         }

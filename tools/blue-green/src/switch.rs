@@ -13,21 +13,17 @@ use replication::{Command, Operation, Outcome};
 
 use crate::guardrails::Direction;
 use crate::survey::{self, Survey};
-use crate::{Deployment, Guardrails, ReadOptions, Report, SwitchOptions, endpoints};
+use crate::{Deployment, Guardrails, Report, SwitchOptions, endpoints};
 
 const NO_PRIMARY: &str = "neither blue nor green is the primary";
 
-pub async fn status(
-    deployment: &Deployment,
-    guardrails: &Guardrails,
-    read: ReadOptions,
-) -> Result<Report, Exit> {
+pub async fn status(deployment: &Deployment, guardrails: &Guardrails) -> Result<Report, Exit> {
     let green = survey::running("green", &deployment.green_dir());
     let node = green.or_else(|_| survey::running("blue", &deployment.blue_dir()))?;
     let survey = Survey::take(deployment, &node).await?;
     let direction = survey.next().ok_or_else(|| Exit::failure(NO_PRIMARY))?;
     let next = if direction == Direction::Switch { "a switch" } else { "a rollback" };
-    let guardrails = guardrails.violations(deployment, &survey, direction, read).await;
+    let guardrails = guardrails.violations(&survey, direction).await;
     let message = match guardrails.is_empty() {
         true => format!("{next} is possible"),
         false => format!("{next} would be refused: {}", guardrails.join("; ")),
@@ -46,11 +42,7 @@ pub async fn hold(survey: &Survey, green: &Running) -> Result<(), Exit> {
     Ok(())
 }
 
-pub async fn run(
-    direction: Direction,
-    options: &SwitchOptions,
-    read: ReadOptions,
-) -> Result<Report, Exit> {
+pub async fn run(direction: Direction, options: &SwitchOptions) -> Result<Report, Exit> {
     let (deployment, (_, color)) = (&options.deployment, direction.colors());
     let data_dir = match direction {
         Direction::Switch => deployment.green_dir(),
@@ -63,7 +55,7 @@ pub async fn run(
         let report = Report::new(Outcome::Unchanged, message).with(&survey);
         return Ok(after_endpoints(report, &survey, direction, options).await);
     }
-    let guardrails = options.guardrails.violations(deployment, &survey, direction, read).await;
+    let guardrails = options.guardrails.violations(&survey, direction).await;
     if !guardrails.is_empty() {
         let message = format!("nothing was changed: {}", guardrails.join("; "));
         return Ok(Report { guardrails, ..Report::new(Outcome::Refused, message) }.with(&survey));
@@ -77,7 +69,7 @@ pub async fn run(
         Direction::Switch => &survey.green,
         Direction::Rollback => &survey.blue,
     };
-    // The guardrails have compared the inventories. Releases up to 0.6.0 reject this list.
+    // The guardrails have compared the inventories. A binary without the feature rejects this list.
     let takes_list = |(_, supported)| ClusterVersion(supported).has(Feature::ClusterAccess);
     let allow_different = match side.versions().is_some_and(takes_list) {
         true => Part::ALL.map(|part| part.name().to_owned()).into(),

@@ -64,10 +64,10 @@ pub struct Sample {
     /// Unix epoch.
     slot: u64,
     counts: [f32; COUNTERS],
-    /// The node's resource use. `None` in samples from nodes of earlier releases.
+    /// The node's resource use.
     #[serde(default)]
     resources: Option<Resources>,
-    /// The transactions that were refused because of overload. Earlier releases ignore the field.
+    /// The transactions that were refused because of overload.
     #[serde(default)]
     refusals: f32,
 }

@@ -10,8 +10,7 @@
 //! | `quorate blue-green create` | copies the files that green could not otherwise keep |
 //! | the node's protections | warn of the files that other users can read or change |
 //!
-//! A running node describes the certificates and rules that it has loaded. `quorate blue-green`
-//! reads them from the files for a node whose release cannot describe itself.
+//! A running node describes the certificates and rules that it has loaded.
 
 pub mod describe;
 pub mod extensions;

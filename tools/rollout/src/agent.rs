@@ -5,8 +5,8 @@
 //! therefore never interprets a file path, and the token that authenticates commands to the node
 //! stays on the node's host.
 //!
-//! The agent needs only two features of the node: its status report and its drain command. Every
-//! release has both. The agent's files are in `rollout/` in the data directory.
+//! The agent needs only two features of the node: its status report and its drain command. Its
+//! files are in `rollout/` in the data directory.
 
 pub mod binary;
 pub mod process;

@@ -1,9 +1,8 @@
 //! The data that the rollout agent reports about a node. The agent is a helper that runs on each
 //! node's host.
 //!
-//! [`Status`] is the part of a node's status document that a rollout needs. It must parse the
-//! document of every release that can be upgraded, so fields that the first release lacks are
-//! optional.
+//! [`Status`] is the part of a node's status document that a rollout needs. It must also parse the
+//! document of the previous release.
 
 use std::path::PathBuf;
 
@@ -59,12 +58,7 @@ pub struct Identity {
     pub cluster_id: String,
     pub node_id: u32,
     pub format: u32,
-    #[serde(default = "first_cluster_version")]
     pub cluster_version: u32,
-}
-
-fn first_cluster_version() -> u32 {
-    1
 }
 
 /// Identifies a process. It includes the start time, because the operating system reuses process
@@ -106,9 +100,7 @@ pub struct Status {
     pub fault_tolerance: FaultTolerance,
     pub nodes: Vec<Member>,
     pub journals: Vec<Journal>,
-    /// The node's cluster version status. `None` if the node runs the first release, which has no
-    /// cluster versions.
-    pub cluster_version: Option<ClusterVersion>,
+    pub cluster_version: ClusterVersion,
     pub replication: Option<Replication>,
 }
 
@@ -132,8 +124,7 @@ pub struct Member {
     pub lifecycle: String,
     #[serde(default)]
     pub tags: Vec<String>,
-    /// Why the reporting node does not count this one as working. Releases up to 0.5.0 do not say.
-    #[serde(default)]
+    /// Why the reporting node does not count this one as working.
     pub not_working: Option<String>,
 }
 

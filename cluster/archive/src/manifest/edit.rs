@@ -1,10 +1,10 @@
 //! The edits that change the manifest. Each edit is stored as an object in the archive. Edits are
 //! idempotent, because a writer repeats an edit if it does not know whether the edit succeeded.
 //!
-//! From cluster version 3 on, each object also repeats the previous edit. A second object per edit
-//! would cover the last one too, but would add a write to every second with commits. An idle
-//! cluster still writes edits, so that a reader can tell an idle hour from a lost one. An edit
-//! cannot promise idleness ahead of time, because an outage would make it false.
+//! Each object also repeats the previous edit. A second object per edit would cover the last one
+//! too, but would add a write to every second with commits. An idle cluster still writes edits, so
+//! that a reader can tell an idle hour from a lost one. An edit cannot promise idleness ahead of
+//! time, because an outage would make it false.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

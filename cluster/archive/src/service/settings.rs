@@ -1,5 +1,4 @@
-//! The cluster's backup settings. They are stored as JSON rows in a system table that older
-//! binaries never read.
+//! The cluster's backup settings. They are stored as JSON rows in a system table.
 //!
 //! Each setting has its own row, so concurrent changes to different settings do not undo each
 //! other.

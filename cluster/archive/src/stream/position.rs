@@ -13,8 +13,8 @@ use super::Positions;
 ///
 /// Comparing heads detects a data directory that was rolled back to an older copy. Such a rollback
 /// only removes the end of a journal, and the commits after the rollback get different timestamps
-/// from the removed ones. Equal heads therefore mean equal sets of commits. Before cluster version
-/// 3, heads are not recorded and the map is empty.
+/// from the removed ones. Equal heads therefore mean equal sets of commits. A stored position may
+/// have no heads; the map is then empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JournalHeads(BTreeMap<JournalId, Timestamp>);
 
@@ -75,10 +75,9 @@ struct JsonPosition {
 }
 
 /// The last field of a `StreamPosition` in its postcard encoding. The first two variants encode
-/// exactly like the `Option` that cluster version 2 stores in this field. The third variant adds
-/// the timestamp of each journal's last commit (its head). The heads cannot be an optional extra
-/// field at the end, because a position is embedded in other serialized types, where more data
-/// follows it.
+/// exactly like an `Option` of the last commit. The third variant adds the timestamp of each
+/// journal's last commit (its head). The heads cannot be an optional extra field at the end,
+/// because a position is embedded in other serialized types, where more data follows it.
 #[derive(Serialize, Deserialize)]
 enum PostcardCommits {
     None,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::{Archiver, ClusterShape, ExpiryClock, OnGap, PinKind, Summary, Target, WallTime};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -21,7 +21,6 @@ struct Node {
     database: Database,
     archiver: Archiver,
     random: StdRng,
-    version: ClusterVersion,
     clock: ExpiryClock,
     uptime: u64,
     /// How far timestamps are ahead of the wall clock.
@@ -29,11 +28,11 @@ struct Node {
 }
 
 impl Node {
-    fn new(version: ClusterVersion) -> Node {
+    fn new() -> Node {
         let database = Database::empty();
         let archiver = database.claim(Arc::<TestStore>::default(), OnGap::Refuse).expect("claims");
         let (random, clock) = (StdRng::seed_from_u64(1), ExpiryClock::default());
-        let mut node = Node { database, archiver, random, version, clock, uptime: 0, offset: 0 };
+        let mut node = Node { database, archiver, random, clock, uptime: 0, offset: 0 };
         node.run(1, 1);
         node
     }
@@ -42,7 +41,7 @@ impl Node {
     /// `elapsed` seconds, and runs the archiver. A difference between the two simulates a jump of
     /// the wall clock.
     fn tick(&mut self, shown: u64, elapsed: u64) {
-        let shape = ClusterShape { version: self.version, ..ClusterShape::default() };
+        let shape = ClusterShape::default();
         self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
         self.database.work(&mut self.random, 1, shown);
         self.uptime += elapsed;
@@ -80,26 +79,24 @@ impl Node {
 
 #[test]
 fn forward_clock_jump_and_restart_do_not_expire_backups_early() {
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
-        for age in [2, 18] {
-            let mut node = Node::new(version);
-            node.run(age, STEP);
-            let (first, before) = (node.first(), node.database.now);
-            node.archiver.archive().pin("running", PinKind::Restore, before).expect("pinned");
-            node.tick(MONTH, 1);
-            node.run(4, 1);
-            node.restart();
-            node.run(4, 1);
-            assert_eq!(node.first(), first);
-            node.offset = MONTH;
-            node.run(2, STEP);
-            node.assert_restores_time_of(before);
-            assert_eq!(Summary::of(node.archiver.archive()).backups.len(), 1);
-            node.archiver.archive().unpin("running").expect("released");
-            for _ in 0..2 {
-                node.run(9, STEP);
-                node.assert_window_is_the_retention();
-            }
+    for age in [2, 18] {
+        let mut node = Node::new();
+        node.run(age, STEP);
+        let (first, before) = (node.first(), node.database.now);
+        node.archiver.archive().pin("running", PinKind::Restore, before).expect("pinned");
+        node.tick(MONTH, 1);
+        node.run(4, 1);
+        node.restart();
+        node.run(4, 1);
+        assert_eq!(node.first(), first);
+        node.offset = MONTH;
+        node.run(2, STEP);
+        node.assert_restores_time_of(before);
+        assert_eq!(Summary::of(node.archiver.archive()).backups.len(), 1);
+        node.archiver.archive().unpin("running").expect("released");
+        for _ in 0..2 {
+            node.run(9, STEP);
+            node.assert_window_is_the_retention();
         }
     }
 }
@@ -107,7 +104,7 @@ fn forward_clock_jump_and_restart_do_not_expire_backups_early() {
 /// No restore is running, so only the retention period protects the backups.
 #[test]
 fn forward_clock_jump_does_not_expire_unpinned_backups() {
-    let mut node = Node::new(ClusterVersion::V3);
+    let mut node = Node::new();
     node.run(18, STEP);
     let first = node.first();
     node.tick(MONTH, 1);
@@ -119,7 +116,7 @@ fn forward_clock_jump_does_not_expire_unpinned_backups() {
 
 #[test]
 fn backward_clock_jump_neither_expires_nor_hides_data() {
-    let mut node = Node::new(ClusterVersion::V3);
+    let mut node = Node::new();
     node.run(18, STEP);
     let (first, before) = (node.first(), node.database.now.minus_nanos(STEP * SECOND));
     node.offset = MONTH;
@@ -134,7 +131,7 @@ fn backward_clock_jump_neither_expires_nor_hides_data() {
 
 #[test]
 fn backups_expire_on_time_despite_frequent_restarts() {
-    let mut node = Node::new(ClusterVersion::V3);
+    let mut node = Node::new();
     for _ in 0..12 {
         node.restart();
         node.tick(STEP, 0);

@@ -6,14 +6,12 @@ use std::time::Duration;
 use archive::restore::with_pin;
 use archive::verify::{check_complete, check_objects};
 use archive::{Archive, ClusterShape, Error, OnGap, Result, Scrubber, Summary, Target, WallTime};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::database::{DAY, Database, pairs, read_image, settle};
 use crate::store::TestStore;
-
-const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::V2, ClusterVersion::V3];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Corruption {
@@ -41,7 +39,6 @@ struct Sample {
     database: Database,
     random: StdRng,
     store: Arc<TestStore>,
-    version: ClusterVersion,
     /// The restore targets to test (times, named snapshots and `latest`), each with the timestamp
     /// that it should resolve to.
     targets: Vec<(Target, Timestamp)>,
@@ -50,12 +47,12 @@ struct Sample {
 impl Sample {
     /// Builds an archive with two checkpoints. There are appends, merges and a named snapshot both
     /// before and after the second checkpoint.
-    fn new(version: ClusterVersion) -> Sample {
+    fn new() -> Sample {
         let (mut database, mut random) = (Database::empty(), StdRng::seed_from_u64(3));
         database.work(&mut random, 20, 1);
         let (store, mut targets) = (Arc::<TestStore>::default(), Vec::new());
         let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
-        let shape = ClusterShape { adjudicators: 1, version, ..ClusterShape::default() };
+        let shape = ClusterShape { adjudicators: 1, ..ClusterShape::default() };
         archiver.describe(shape, Duration::ZERO).expect("describes");
         let archive = archiver.archive();
         for name in ["early", "late"] {
@@ -74,24 +71,16 @@ impl Sample {
         }
         Scrubber::default().run(archive).expect("checks");
         archive.protect_end().expect("committed");
-        // At cluster version 2, the deletion of the last manifest edit cannot be detected. So end
-        // with an edit that changes nothing.
-        if version == ClusterVersion::V2 {
-            archive.unpin("padding").expect("committed");
-        }
         assert_eq!(Summary::of(archive).warnings(), [""; 0]);
         targets.push((Target::Latest, database.now));
-        Sample { database, random, store, version, targets }
+        Sample { database, random, store, targets }
     }
 
-    /// Lists every combination of a stored object and a way to corrupt it. At cluster version 2 the
-    /// archive's header is left out. That version keeps only one copy of the header, and nothing
-    /// can be read without it.
+    /// Lists every combination of a stored object and a way to corrupt it.
     fn corruptions(&self) -> Vec<(String, Corruption)> {
         let objects = self.store.objects.lock();
-        let has_copy = self.version == ClusterVersion::V3;
-        let names = objects.keys().filter(|name| has_copy || *name != "archive.json");
-        names
+        objects
+            .keys()
             .flat_map(|name| {
                 [Corruption::Delete, Corruption::Flip].map(|harm| (name.clone(), harm))
             })
@@ -141,6 +130,16 @@ impl Sample {
         exact
     }
 
+    /// Deletes the edit after the edit `name`, and with it the copy of `name`. Returns whether there
+    /// is such an edit, other than the last one.
+    fn delete_copy(&self, store: &TestStore, name: &str) -> bool {
+        let mut objects = store.objects.lock();
+        let next = objects.keys().find(|other| other.as_str() > name).cloned();
+        let is_copy = |next: &String| next.starts_with("edits") && *next != self.last_edit();
+        name.starts_with("edits")
+            && next.filter(is_copy).is_some_and(|it| objects.remove(&it).is_some())
+    }
+
     fn last_edit(&self) -> String {
         let objects = self.store.objects.lock();
         objects.keys().rfind(|name| name.starts_with("edits")).expect("an edit").clone()
@@ -149,10 +148,14 @@ impl Sample {
 
 #[test]
 fn damaged_archive_restores_correctly_or_suggests_the_nearest_time() {
-    for sample in VERSIONS.map(Sample::new) {
+    let sample = Sample::new();
+    for loses_copy in [false, true] {
         let (all, mut refusals) = (sample.targets.len(), 0);
         for (name, how) in sample.corruptions() {
-            let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
+            let (store, case) = (sample.store.copy(), format!("{name} {how:?} {loses_copy}"));
+            if loses_copy && !sample.delete_copy(&store, &name) {
+                continue;
+            }
             corrupt(&store, &name, how);
             let exact = sample.restorable(&store, &case);
             refusals += all - exact.len();
@@ -164,7 +167,7 @@ fn damaged_archive_restores_correctly_or_suggests_the_nearest_time() {
                 assert_eq!(exact, sample.targets[..all - 1], "{case}");
                 assert!(Summary::of(&open(&store)).warnings()[0].contains("last good edit"));
                 assert!(check_complete(&open(&store)).is_err_and(|error| error.is_damage()));
-            } else if sample.version == ClusterVersion::V3 || name.starts_with("checkpoints") {
+            } else if !loses_copy {
                 assert_eq!(exact, sample.targets, "{case}");
             }
         }
@@ -174,7 +177,7 @@ fn damaged_archive_restores_correctly_or_suggests_the_nearest_time() {
 
 #[test]
 fn named_snapshots_restore_after_all_manifest_edits_and_checkpoints_are_lost() {
-    let sample = Sample::new(ClusterVersion::V3);
+    let sample = Sample::new();
     for folders in [&["edits"][..], &["checkpoints"], &["edits", "checkpoints"]] {
         let store = sample.store.copy();
         store.objects.lock().retain(|name, _| !folders.iter().any(|one| name.starts_with(one)));
@@ -191,7 +194,7 @@ fn named_snapshots_restore_after_all_manifest_edits_and_checkpoints_are_lost() {
 /// The lost edits include the one that recorded the snapshot.
 #[test]
 fn named_snapshot_restores_after_the_newest_manifest_edits_are_lost() {
-    let sample = Sample::new(ClusterVersion::V3);
+    let sample = Sample::new();
     let (name, at) = (Target::Name("last".to_owned()), sample.database.now);
     open(&sample.store).create_snapshot("last", at).expect("created");
     (0..2).for_each(|_| corrupt(&sample.store, &sample.last_edit(), Corruption::Delete));
@@ -203,7 +206,7 @@ fn named_snapshot_restores_after_the_newest_manifest_edits_are_lost() {
 
 #[test]
 fn orphaned_archive_files_reveal_deleted_manifest_edits() {
-    let sample = Sample::new(ClusterVersion::V3);
+    let sample = Sample::new();
     assert_eq!(open(&sample.store).has_files_beyond_end(), Ok(false));
     while open(&sample.store).resolve(&Target::Latest) == Ok(sample.database.now) {
         corrupt(&sample.store, &sample.last_edit(), Corruption::Delete);
@@ -213,39 +216,38 @@ fn orphaned_archive_files_reveal_deleted_manifest_edits() {
 
 #[test]
 fn archive_scrubber_detects_and_repairs_damage_to_any_object() {
-    for mut sample in VERSIONS.map(Sample::new) {
-        for (name, how) in sample.corruptions() {
-            let (store, case) = (sample.store.copy(), format!("{} {name} {how:?}", sample.version));
-            let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect("claims");
-            corrupt(&store, &name, how);
-            let layer_bytes = store.bytes("layers");
-            Scrubber::default().run(archiver.archive()).expect(&case);
-            assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
-            // Deleting an object whose name starts with a prefix in `spare` causes no warning. Such
-            // an object is either rewritten silently or not needed.
-            let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
-            let is_spare =
-                how == Corruption::Delete && spare.iter().any(|one| name.starts_with(one));
-            assert_eq!(Summary::of(archiver.archive()).warnings().is_empty(), is_spare, "{case}");
-            if name.starts_with("layers") {
-                sample.database.work(&mut sample.random, 1, 1);
-                settle(&archiver, DAY).expect(&case);
-                assert!(!Summary::of(archiver.archive()).is_end_damaged, "{case}");
-                assert_eq!(sample.restore(&open(&store), &Target::Latest), Ok(sample.database.now));
-            } else {
-                let archive = open(&store);
-                check_objects(&archive).expect(&case);
-                assert_eq!(archive.manifest().windows(), open(&sample.store).manifest().windows());
-                assert_eq!(Summary::of(&archive).backups.len(), 2, "{case}");
-            }
+    let mut sample = Sample::new();
+    for (name, how) in sample.corruptions() {
+        let (store, case) = (sample.store.copy(), format!("{name} {how:?}"));
+        let archiver = sample.database.claim(store.clone(), OnGap::Refuse).expect("claims");
+        corrupt(&store, &name, how);
+        let layer_bytes = store.bytes("layers");
+        Scrubber::default().run(archiver.archive()).expect(&case);
+        assert_eq!(store.bytes("layers"), layer_bytes, "{case}");
+        // Deleting an object whose name starts with a prefix in `spare` causes no warning. Such
+        // an object is either rewritten silently or not needed.
+        let spare = ["pins", "archive-copy", "checkpoints/00000000000000000001"];
+        let is_spare = how == Corruption::Delete && spare.iter().any(|one| name.starts_with(one));
+        assert_eq!(Summary::of(archiver.archive()).warnings().is_empty(), is_spare, "{case}");
+        if name.starts_with("layers") {
+            sample.database.work(&mut sample.random, 1, 1);
+            settle(&archiver, DAY).expect(&case);
+            assert!(!Summary::of(archiver.archive()).is_end_damaged, "{case}");
+            assert_eq!(sample.restore(&open(&store), &Target::Latest), Ok(sample.database.now));
+        } else {
+            let archive = open(&store);
+            check_objects(&archive).expect(&case);
+            assert_eq!(archive.manifest().windows(), open(&sample.store).manifest().windows());
+            assert_eq!(Summary::of(&archive).backups.len(), 2, "{case}");
         }
     }
 }
 
-/// The damage is one corrupt manifest edit.
+/// The damage is one corrupt manifest edit, with or without its copy.
 #[test]
 fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
-    for mut sample in VERSIONS.map(Sample::new) {
+    for loses_copy in [false, true] {
+        let mut sample = Sample::new();
         let mut corruptions = sample.corruptions();
         corruptions.retain(|(name, how)| {
             *how == Corruption::Flip
@@ -253,7 +255,10 @@ fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
         });
         assert!(corruptions.len() > 5);
         for (name, how) in corruptions {
-            let (store, case) = (sample.store.copy(), format!("{} {name}", sample.version));
+            let (store, case) = (sample.store.copy(), format!("{name} {loses_copy}"));
+            if loses_copy && !sample.delete_copy(&store, &name) {
+                continue;
+            }
             corrupt(&store, &name, how);
             let mut before = sample.restorable(&store, &case);
             before.retain(|(target, _)| *target != Target::Latest);
@@ -284,7 +289,7 @@ fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
 /// A temporary clone opens without a pin.
 #[test]
 fn archive_with_a_corrupt_manifest_edit_allows_only_temporary_clones() {
-    let sample = Sample::new(ClusterVersion::V3);
+    let sample = Sample::new();
     let last_edit =
         sample.store.objects.lock().keys().filter(|name| name.starts_with("edits/")).max().cloned();
     corrupt(&sample.store, &last_edit.expect("there are edits"), Corruption::Flip);

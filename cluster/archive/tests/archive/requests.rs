@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::{Archiver, ClusterShape, Error, ExpiryClock, OnGap, PinKind, Scrubber, Summary};
-use protocol::{ClusterVersion, Timestamp};
+use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -37,12 +37,12 @@ fn tip(archiver: &Archiver) -> Timestamp {
 
 /// Builds an archive on a store that charges for requests. The database then idles for three
 /// seconds after its last commit, and the archive is brought up to that time.
-fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
+fn settled() -> (Database, Arc<TestStore>, Archiver) {
     let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
     *store.is_metered.lock() = true;
     database.work(&mut StdRng::seed_from_u64(1), 20, 1);
     let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
-    let shape = ClusterShape { adjudicators: 1, version, ..ClusterShape::default() };
+    let shape = ClusterShape { adjudicators: 1, ..ClusterShape::default() };
     archiver.describe(shape, Duration::ZERO).expect("describes");
     settle(&archiver, DAY).expect("settles");
     idle(&mut database, 3);
@@ -53,7 +53,7 @@ fn settled(version: ClusterVersion) -> (Database, Arc<TestStore>, Archiver) {
 
 #[test]
 fn refused_deletions_are_reported_and_delay_no_other_maintenance() {
-    let (mut database, store, mut archiver) = settled(ClusterVersion::V3);
+    let (mut database, store, mut archiver) = settled();
     *store.refuses_deletes.lock() = true;
     let mut random = StdRng::seed_from_u64(2);
     for _ in 0..2 {
@@ -79,7 +79,7 @@ fn refused_deletions_are_reported_and_delay_no_other_maintenance() {
 
 #[test]
 fn scrubber_finishes_its_round_if_the_store_keeps_the_copy_of_a_deleted_pin() {
-    let (_database, store, archiver) = settled(ClusterVersion::V3);
+    let (_database, store, archiver) = settled();
     let archive = archiver.archive();
     archive.pin("monday", PinKind::Snapshot, tip(&archiver)).expect("pinned");
     *store.refuses_deletes.lock() = true;
@@ -93,7 +93,7 @@ fn scrubber_finishes_its_round_if_the_store_keeps_the_copy_of_a_deleted_pin() {
 
 #[test]
 fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once() {
-    let (mut database, store, archiver) = settled(ClusterVersion::V3);
+    let (mut database, store, archiver) = settled();
     let (mut clock, mut scrubber) = (ExpiryClock::default(), Scrubber::default());
     let (before, mut scrub_at) = (*store.requests.lock(), Duration::ZERO);
     for now in (1..=2_880).map(|step| Duration::from_secs(30 * step)) {
@@ -124,7 +124,7 @@ fn idle_archiver_makes_few_store_requests_and_archives_the_next_commit_at_once()
 
 #[test]
 fn idle_archiver_detects_missing_files_and_a_takeover_by_another_archiver() {
-    let (mut database, store, archiver) = settled(ClusterVersion::V3);
+    let (mut database, store, archiver) = settled();
     let mut scrubber = Scrubber::default();
     assert_eq!(scrubber.run(archiver.archive()), Ok(Duration::from_secs(60)));
     store.objects.lock().retain(|name, _| !name.starts_with("layers"));
@@ -141,13 +141,11 @@ fn idle_archiver_detects_missing_files_and_a_takeover_by_another_archiver() {
 
 #[test]
 fn clock_offset_change_brings_an_idle_archive_up_to_date() {
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
-        let (mut database, _, archiver) = settled(version);
-        idle(&mut database, 30);
-        archiver.ship_if_due().expect("ships");
-        assert_eq!(tip(&archiver) == database.now, version == ClusterVersion::V2);
-        let shape = archiver.archive().manifest().shape().clone();
-        archiver.describe(shape, Duration::from_secs(20)).expect("describes");
-        assert_eq!(tip(&archiver), database.now);
-    }
+    let (mut database, _, archiver) = settled();
+    idle(&mut database, 30);
+    archiver.ship_if_due().expect("ships");
+    assert!(tip(&archiver) < database.now);
+    let shape = archiver.archive().manifest().shape().clone();
+    archiver.describe(shape, Duration::from_secs(20)).expect("describes");
+    assert_eq!(tip(&archiver), database.now);
 }

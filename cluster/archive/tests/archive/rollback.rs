@@ -2,10 +2,8 @@
 //! wiped. `SEED=N` replays the test with one seed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use archive::{ClusterShape, Error, OnGap};
-use protocol::ClusterVersion;
+use archive::{Error, OnGap};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -13,15 +11,9 @@ use rand::{RngExt, SeedableRng};
 use crate::database::{DAY, Database, settle};
 use crate::store::TestStore;
 
-fn new_archive(
-    database: &mut Database,
-    version: ClusterVersion,
-    random: &mut StdRng,
-) -> Arc<TestStore> {
+fn new_archive(database: &mut Database, random: &mut StdRng) -> Arc<TestStore> {
     let store = Arc::<TestStore>::default();
     let archiver = database.claim(store.clone(), OnGap::Skip).expect("claims");
-    let shape = ClusterShape { version, ..ClusterShape::default() };
-    archiver.describe(shape, Duration::ZERO).expect("describes");
     database.work(random, 1, 1);
     settle(&archiver, DAY).expect("settles");
     store
@@ -31,9 +23,8 @@ fn new_archive(
 fn simulate(seed: u64) -> usize {
     eprintln!("replay with: SEED={seed} cargo test -p archive rolled_back");
     let random = &mut StdRng::seed_from_u64(seed);
-    let version = [ClusterVersion::V2, ClusterVersion::V3][seed as usize % 2];
     let mut database = Database::empty();
-    let mut store = new_archive(&mut database, version, random);
+    let mut store = new_archive(&mut database, random);
     let (mut copies, mut is_replaced, mut refusals) = (vec![database.copy()], false, 0);
     for _ in 0..100 {
         match random.random_range(0..12) {
@@ -69,7 +60,7 @@ fn simulate(seed: u64) -> usize {
                     Err(error @ (Error::Incompatible(_) | Error::NotReady(_))) if is_replaced => {
                         assert!(*store.objects.lock() == before, "a refused claim wrote");
                         if matches!(error, Error::Incompatible(_)) {
-                            store = new_archive(&mut database, version, random);
+                            store = new_archive(&mut database, random);
                             (is_replaced, refusals) = (false, refusals + 1);
                         }
                     }
@@ -94,17 +85,13 @@ fn cluster_rolled_back_to_an_old_copy_cannot_corrupt_its_archive() {
 /// A rolled-back data directory still has the latest archived commit, but lacks an earlier commit
 /// from another journal.
 ///
-/// The archiver detects this from each journal's last commit timestamp, which an archive records
-/// only from cluster version 3 on. The test creates the archive at version 2, and upgrades it to
-/// version 3 before these two commits.
+/// The archiver detects this from each journal's last commit timestamp.
 #[test]
 fn archiver_rejects_a_data_directory_that_lost_an_earlier_commit() {
     let random = &mut StdRng::seed_from_u64(1);
     let mut original = Database::empty();
-    let store = new_archive(&mut original, ClusterVersion::V2, random);
+    let store = new_archive(&mut original, random);
     let archiver = original.claim(store.clone(), OnGap::Refuse).expect("claims");
-    let shape = ClusterShape { version: ClusterVersion::V3, ..ClusterShape::default() };
-    archiver.describe(shape, Duration::ZERO).expect("describes");
 
     let (mut complete, mut torn) = (original.copy(), original.copy());
     for journal in [0, 1] {

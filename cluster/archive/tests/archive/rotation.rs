@@ -8,7 +8,6 @@ use archive::rotation::{add_key, check_key, retire_key};
 use archive::{
     Archive, Archiver, ClusterShape, Error, Key, KeySource, OnGap, Result, Scrubber, verify,
 };
-use protocol::ClusterVersion;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -43,19 +42,14 @@ struct Backup {
 
 impl Backup {
     /// An archive with some history, whose archiver has `key`.
-    fn new(key: Key, version: ClusterVersion) -> Backup {
+    fn new(key: Key) -> Backup {
         let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
         database.key = Some(key);
         let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
+        archiver.describe(ClusterShape::default(), Duration::ZERO).expect("described");
         let mut backup = Backup { database, store, archiver, random: StdRng::seed_from_u64(1) };
-        backup.describe(version);
         (0..2).for_each(|_| backup.work().expect("archived"));
         backup
-    }
-
-    fn describe(&self, version: ClusterVersion) {
-        let shape = ClusterShape { version, ..ClusterShape::default() };
-        self.archiver.describe(shape, Duration::ZERO).expect("described");
     }
 
     fn work(&mut self) -> Result<()> {
@@ -81,8 +75,7 @@ fn key_rotation_survives_a_crash_at_every_request() {
     let path = folder.path().join("key");
     for fault in [Fault::Lost, Fault::Unacknowledged, Fault::Delayed] {
         for requests in 0.. {
-            let mut backup = Backup::new(key_file(&path, OLD), ClusterVersion::V3);
-            backup.describe(ClusterVersion::V4);
+            let mut backup = Backup::new(key_file(&path, OLD));
             let store = backup.store.clone();
             let add = |archive: &Archive| add_key(archive, &key(NEW));
             let steps: [(_, &dyn Fn(&Archive) -> Result<()>); 2] =
@@ -114,7 +107,7 @@ fn key_rotation_survives_a_crash_at_every_request() {
 
 #[test]
 fn retired_key_with_a_copy_of_its_key_ring_cannot_read_what_is_written_later() {
-    let mut backup = Backup::new(key(OLD), ClusterVersion::V4);
+    let mut backup = Backup::new(key(OLD));
     let store = backup.store.clone();
     add_key(&open(&store, OLD).expect("opens"), &key(NEW)).expect("added");
     let kept = store.copy();
@@ -145,13 +138,9 @@ fn retired_key_with_a_copy_of_its_key_ring_cannot_read_what_is_written_later() {
 
 #[test]
 fn key_rotation_refuses_steps_that_are_out_of_order() {
-    let mut backup = Backup::new(key(OLD), ClusterVersion::V3);
+    let mut backup = Backup::new(key(OLD));
     let store = backup.store.clone();
     let with = |bytes| open(&store, bytes).expect("opens");
-    assert!(is_invalid(add_key(&with(OLD), &key(NEW)), "cluster version 4"));
-    let is_released = |name: &String, frame: &[u8]| name.ends_with(".json") || frame[8] <= 2;
-    assert!(store.objects.lock().iter().all(|(name, frame)| is_released(name, frame)));
-    backup.describe(ClusterVersion::V4);
     assert!(is_invalid(add_key(&with(OLD), &key(OLD)), "the same"));
     add_key(&with(OLD), &key([b'x'; 32])).expect("a key that is then replaced");
     add_key(&with(OLD), &key(NEW)).expect("added");
@@ -165,7 +154,7 @@ fn key_rotation_refuses_steps_that_are_out_of_order() {
 
 #[test]
 fn damaged_key_ring_is_read_from_its_copy_and_repaired_by_the_archiver() {
-    let backup = Backup::new(key(OLD), ClusterVersion::V4);
+    let backup = Backup::new(key(OLD));
     let (store, names) = (&backup.store, ring_objects(&backup.store));
     let scrub = || Scrubber::default().run(backup.archiver.archive()).expect("scrubbed");
     for name in &names {
@@ -189,7 +178,7 @@ fn key_command_runs_again_only_when_its_last_key_no_longer_opens_the_archive() {
     let path = folder.path().join("key");
     std::fs::write(&path, OLD).expect("written");
     let command = Key::of(&KeySource::Command { command: format!("cat '{}'", path.display()) });
-    let mut backup = Backup::new(command.clone(), ClusterVersion::V4);
+    let mut backup = Backup::new(command.clone());
     let store = backup.store.clone();
     std::fs::remove_file(&path).expect("the key service is down");
     add_key(&open(&store, OLD).expect("opens"), &key(NEW)).expect("added");

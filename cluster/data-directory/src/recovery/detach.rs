@@ -42,8 +42,7 @@ impl DetachRecovery {
             Some(_) | None => {}
         }
         let (applied, own) = (storage.applied(), identity.node_id);
-        let (watermark, entries) =
-            AppliedEntries::of(storage, identity.shards().shard_count(), identity.cluster_version);
+        let (watermark, entries) = AppliedEntries::of(storage, identity.shards().shard_count());
         let surveyed = survey(directory, identity, (watermark, entries.clone()))?;
         let surveys = BTreeMap::from([(own, surveyed)]);
         let plan = Plan::new(&surveys);

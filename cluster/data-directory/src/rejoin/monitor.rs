@@ -76,12 +76,7 @@ impl Monitor<'_> {
         let Some(identity) = self.identity_for_copy().ok().filter(|_| has_stopped) else {
             return exit;
         };
-        for service in [
-            ServiceId::Heartbeat,
-            ServiceId::Clock,
-            ServiceId::Snapshot,
-            ServiceId::ResumableSnapshot,
-        ] {
+        for service in [ServiceId::Heartbeat, ServiceId::Clock, ServiceId::ResumableSnapshot] {
             self.rpc.remove(service);
         }
         let ended: Exit = tokio::select! {

@@ -4,7 +4,7 @@
 //! | a heartbeat gives | used for |
 //! | --- | --- |
 //! | liveness and round-trip time | [`crate::health::quorum`], choosing a replica in [`crate::requests::remote_reads`] |
-//! | the node's time and clock bound | status, and binaries of cluster version 1 ([`crate::member::clocks`]) |
+//! | the node's time and clock bound | status |
 //! | its commit count | placing leaders near the writers |
 //! | its oldest snapshot | pinning MVCC versions for remote reads and exported snapshots; delaying the deletion of dropped rows |
 //! | its disk's health and longest wait | judging this node's disk; choosing leaders |
@@ -16,9 +16,6 @@
 //! | how late its peers answer | finding [slow nodes](crate::health::slowness) |
 //! | the timestamp of its last commit | measuring this node's [lag](crate::health::lag) |
 //! | whether it starts, stops or asks to stop | counting the [working nodes](crate::health::working) |
-//!
-//! The items from the disk on follow the [`Heartbeat`] as trailing bytes, which older releases neither
-//! send nor read. The last is sent at every cluster version, because nodes stop most during an upgrade.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +27,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::Threshold;
-use protocol::{Feature, ServiceId, Timestamp};
-use serde::de::DeserializeOwned;
+use protocol::{ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 use tokio::sync::Notify;
@@ -64,7 +60,7 @@ const OFFSET_SPAN_MS: u64 = 200;
 /// collection for this many milliseconds.
 const PIN_TIMEOUT: Threshold = Threshold::new(60_000, 3_000..=5_000);
 
-/// A node's response to a heartbeat request.
+/// A node's clock, commit count and oldest snapshot.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Heartbeat {
     pub time: Timestamp,
@@ -73,7 +69,7 @@ pub struct Heartbeat {
     pub oldest_snapshot: Option<Timestamp>,
 }
 
-/// The fields that newer releases append to a heartbeat response.
+/// A node's disk health, its watermark, and its view of the polling node's membership state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     pub disk: DiskReport,
@@ -81,35 +77,33 @@ pub(crate) struct Progress {
     pub caller_state: Option<NodeState>,
 }
 
-type Decoded = (
-    Heartbeat,
-    Option<Progress>,
-    Option<Space>,
-    Option<Load>,
-    Option<SlotSizes>,
-    Option<Measurements>,
-    Option<Delays>,
-    Option<Timestamp>,
-    Option<Intent>,
-);
-
-/// Decodes the next trailing field. If that fails, the later fields are missing too.
-fn next_field<T: DeserializeOwned>(trailing: &mut &[u8]) -> Option<T> {
-    wire::take_optional::<Option<T>>(trailing).unwrap_or_else(|_| {
-        *trailing = &[];
-        None
-    })
+/// A node's response to a heartbeat request. Its [`Intent`] follows, unless that is the default.
+#[derive(Serialize, Deserialize)]
+struct Message {
+    heartbeat: Heartbeat,
+    /// Always present.
+    progress: Option<Progress>,
+    space: Option<Space>,
+    load: Option<Load>,
+    slot_sizes: Option<SlotSizes>,
+    measurements: Option<Measurements>,
+    delays: Option<Delays>,
+    last_commit: Option<Timestamp>,
 }
 
-/// Decodes a heartbeat response. Undecodable trailing fields are ignored, because the response
-/// still proves that the node is alive.
-fn decode(body: &[u8]) -> Option<Decoded> {
-    let (heartbeat, mut trailing) = wire::decode_prefix(body).ok()?;
-    let rest = &mut trailing;
-    let (progress, space, load) = (next_field(rest), next_field(rest), next_field(rest));
-    let (sizes, measurements, delays) = (next_field(rest), next_field(rest), next_field(rest));
-    let (last_commit, intent) = (next_field(rest), next_field(rest));
-    Some((heartbeat, progress, space, load, sizes, measurements, delays, last_commit, intent))
+impl Message {
+    fn encode(&self, intent: Intent) -> Bytes {
+        match intent == Intent::default() {
+            true => wire::encode(self),
+            false => wire::encode(&(self, Some(intent))),
+        }
+    }
+
+    fn decode(body: &[u8]) -> Result<(Message, Intent), String> {
+        let (message, mut trailing) = wire::decode_prefix(body)?;
+        let intent: Option<Intent> = wire::take_optional(&mut trailing)?;
+        Ok((message, intent.unwrap_or_default()))
+    }
 }
 
 /// A heartbeat with its measured round trip.
@@ -120,24 +114,21 @@ pub struct HeartbeatResponse {
     /// Whether the responding node lags. It lags if its disk is stalled, or if it still lacks a
     /// commit that the polling node had applied one heartbeat round earlier.
     pub is_lagging: bool,
-    /// The responding node's disk health, its watermark, and its view of the polling node's
-    /// membership state. `None` if the responding node runs an older release, which does not send
-    /// them.
-    pub(crate) progress: Option<Progress>,
+    pub(crate) progress: Progress,
     pub(crate) space: Option<Space>,
     pub(crate) load: Option<Load>,
     pub(crate) slot_sizes: Option<SlotSizes>,
-    pub(crate) last_commit: Option<Timestamp>,
+    pub(crate) last_commit: Timestamp,
     intent: Intent,
 }
 
 impl HeartbeatResponse {
     fn answer(&self) -> Answer {
-        Answer { intent: self.intent, disk: self.progress.map(|progress| progress.disk.health) }
+        Answer { intent: self.intent, disk: self.progress.disk.health }
     }
 
-    pub fn watermark(&self) -> Option<Timestamp> {
-        Some(self.progress?.watermark)
+    pub fn watermark(&self) -> Timestamp {
+        self.progress.watermark
     }
 }
 
@@ -222,16 +213,15 @@ impl Heartbeats {
     /// The node's response in the last heartbeat round, or `None` if it has not answered.
     pub fn last_response(&self, node: u32) -> Option<HeartbeatResponse> {
         if node == self.membership.node_id() {
-            let (heartbeat, progress) = (self.own(), Some(self.progress(node.into())));
             return Some(HeartbeatResponse {
-                heartbeat,
+                heartbeat: self.own(),
                 round_trip: Duration::ZERO,
                 is_lagging: false,
-                progress,
+                progress: self.progress(node.into()),
                 space: *self.space.lock(),
                 load: self.meter.load(),
                 slot_sizes: *self.slot_sizes.lock(),
-                last_commit: self.own_last_commit(),
+                last_commit: self.storage.changed_at(),
                 intent: self.intent.get(),
             });
         }
@@ -239,9 +229,9 @@ impl Heartbeats {
     }
 
     /// The disk health that `node` reported in the last heartbeat round. `None` if it has not
-    /// answered, or runs an older release.
+    /// answered.
     pub fn disk_health(&self, node: u32) -> Option<DiskHealth> {
-        Some(self.last_response(node)?.progress?.disk.health)
+        Some(self.last_response(node)?.progress.disk.health)
     }
 
     /// Why `node` did not count as working in the last heartbeat round. `None` if it did.
@@ -262,8 +252,7 @@ impl Heartbeats {
     /// slow disk lately. These conditions matter because Raft cannot cancel a leadership transfer.
     /// A failed transfer causes an election, and the leader's row locks are lost.
     pub(crate) fn may_lead(&self, node: u32) -> bool {
-        let is_willing = |progress: Progress| !progress.disk.is_on_probation;
-        self.last_response(node).is_some_and(|response| response.progress.is_none_or(is_willing))
+        self.last_response(node).is_some_and(|response| !response.progress.disk.is_on_probation)
     }
 
     pub(crate) fn pace(&self, node: u32) -> Pace {
@@ -326,8 +315,7 @@ impl Heartbeats {
     }
 
     fn own_measurements(&self) -> Option<Measurements> {
-        let is_wanted = self.membership.version().has(Feature::MeasuredPlacement);
-        is_wanted.then(|| self.distance_meter.lock().measurements())?
+        self.distance_meter.lock().measurements()
     }
 
     fn region_of(&self, node: u32) -> Option<String> {
@@ -346,12 +334,7 @@ impl Heartbeats {
     }
 
     fn own_delays(&self) -> Option<Delays> {
-        let is_wanted = self.membership.version().has(Feature::SlowNodes);
-        Some(self.delay_meter.lock().delays().clone()).filter(|all| is_wanted && !all.is_empty())
-    }
-
-    fn own_last_commit(&self) -> Option<Timestamp> {
-        self.membership.version().has(Feature::LagReports).then(|| self.storage.changed_at())
+        Some(self.delay_meter.lock().delays().clone()).filter(|all| !all.is_empty())
     }
 
     fn judge_delays(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
@@ -421,40 +404,25 @@ impl Heartbeats {
         let node = u32::try_from(node).ok()?;
         let (timeout, begun) = (self.timeout(node), Instant::now());
         let body = self.network.request(route, wire::encode(&()), timeout).await.ok()?;
-        let (
-            heartbeat,
+        let (message, intent) = Message::decode(&body).ok()?;
+        let progress = message.progress?;
+        let response = HeartbeatResponse {
+            heartbeat: message.heartbeat,
+            round_trip: begun.elapsed(),
+            is_lagging: progress.watermark < applied || progress.disk.health == DiskHealth::Stalled,
             progress,
-            space,
-            load,
-            slot_sizes,
-            measurements,
-            delays,
-            last_commit,
+            space: message.space,
+            load: message.load,
+            slot_sizes: message.slot_sizes,
+            last_commit: message.last_commit.unwrap_or_default(),
             intent,
-        ) = decode(&body)?;
-        let round_trip = begun.elapsed();
-        self.reported_delays.lock().insert(node, delays.unwrap_or_default());
-        match measurements {
+        };
+        self.reported_delays.lock().insert(node, message.delays.unwrap_or_default());
+        match message.measurements {
             Some(measurements) => self.measurements.lock().insert(node, measurements),
             None => self.measurements.lock().remove(&node),
         };
-        let is_lagging = progress.is_some_and(|progress| {
-            progress.watermark < applied || progress.disk.health == DiskHealth::Stalled
-        });
-        Some((
-            node,
-            HeartbeatResponse {
-                heartbeat,
-                round_trip,
-                is_lagging,
-                progress,
-                space,
-                load,
-                slot_sizes,
-                last_commit,
-                intent: intent.unwrap_or_default(),
-            },
-        ))
+        Some((node, response))
     }
 
     /// Polls every peer once.
@@ -490,7 +458,7 @@ impl Heartbeats {
     /// watermark reports for it.
     fn follow_own_state(&self, responses: &BTreeMap<u32, HeartbeatResponse>) {
         let is_sick = self.disk.lock().health.is_sick();
-        let reports = responses.values().filter_map(|response| response.progress);
+        let reports = responses.values().map(|response| response.progress);
         if let Some(newest) = reports.max_by_key(|progress| progress.watermark)
             && (is_sick || self.membership.has_reported_state())
         {
@@ -538,22 +506,18 @@ impl Service for Heartbeats {
             self.unknown_caller.0.store(node, Ordering::SeqCst);
             self.unknown_caller.1.notify_one();
         }
-        let (space, load) = (*self.space.lock(), self.meter.load());
-        let fields = (self.own(), Some(self.progress(caller.node)), space, load);
-        let sizes = *self.slot_sizes.lock();
-        let intent = Some(self.intent.get()).filter(|intent| *intent != Intent::default());
-        let body = match (sizes, self.own_measurements(), self.own_last_commit()) {
-            (sizes, measurements, last_commit) if intent.is_some() => {
-                wire::encode(&(fields, sizes, measurements, self.own_delays(), last_commit, intent))
-            }
-            (None, None, None) => wire::encode(&fields),
-            (sizes, None, None) => wire::encode(&(fields, sizes)),
-            (sizes, measurements, None) => wire::encode(&(fields, sizes, measurements)),
-            (sizes, measurements, last_commit) => {
-                wire::encode(&(fields, sizes, measurements, self.own_delays(), last_commit))
-            }
+        let (space, slot_sizes) = (*self.space.lock(), *self.slot_sizes.lock());
+        let message = Message {
+            heartbeat: self.own(),
+            progress: Some(self.progress(caller.node)),
+            space,
+            load: self.meter.load(),
+            slot_sizes,
+            measurements: self.own_measurements(),
+            delays: self.own_delays(),
+            last_commit: Some(self.storage.changed_at()),
         };
-        Box::pin(std::future::ready(Ok(body)))
+        Box::pin(std::future::ready(Ok(message.encode(self.intent.get()))))
     }
 }
 
@@ -562,63 +526,41 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeat_decodes_with_and_without_trailing_fields() {
+    fn heartbeat_keeps_its_encoding_with_and_without_an_intent() {
         let (time, clock_error) = (Timestamp(1), Duration::ZERO);
-        let heartbeat = Heartbeat { time, clock_error, commits: 7, oldest_snapshot: None };
         let disk = DiskReport {
             health: DiskHealth::Stalled,
             is_on_probation: true,
             longest_wait: Duration::from_secs(2),
         };
-        let progress = Progress { disk, watermark: Timestamp(9), caller_state: None };
-        let (old, new) = (wire::encode(&heartbeat), wire::encode(&(heartbeat, Some(progress))));
-        assert_eq!(new[old.len()..], [1, 3, 1, 2, 0, 9, 0], "the encoding must not change");
-        let read = |body: &[u8]| decode(body).map(|(one, progress, ..)| (one.commits, progress));
-        assert_eq!(read(&old), Some((7, None)));
-        assert_eq!(read(&new), Some((7, Some(progress))));
-        assert_eq!(read(&new[..new.len() - 1]), Some((7, None)));
-        assert_eq!(wire::decode::<Heartbeat>(&new).map(|one| one.commits), Ok(7));
-        let space = Some(Space { stored_bytes: 5, capacity: Some(3) });
-        let newest = wire::encode(&(heartbeat, Some(progress), space));
-        assert_eq!(newest[new.len()..], [1, 5, 1, 3], "the encoding must not change");
-        let trailing = |body: &[u8]| decode(body).map(|(_, _, space, load, ..)| (space, load));
-        assert_eq!(trailing(&newest), Some((space, None)));
-        let load = Some(Load { apply_percent: 4, bytes_per_second: 6 });
-        let with_load = wire::encode(&(heartbeat, Some(progress), space, load));
-        assert_eq!(with_load[newest.len()..], [1, 4, 6], "the encoding must not change");
-        assert_eq!(trailing(&with_load), Some((space, load)));
-        let sizes = Some(SlotSizes::default());
-        let with_sizes = wire::encode(&((heartbeat, Some(progress), space, load), sizes));
-        assert_eq!(with_sizes.len(), with_load.len() + 257, "the encoding must not change");
-        let decoded = decode(&with_sizes).map(|(.., load, sizes, _, _, _, _)| (load, sizes));
-        assert_eq!(decoded, Some((load, sizes)));
         let round_trips = BTreeMap::from([("w".to_owned(), Duration::new(1, 2))]);
-        let measured = Some(Measurements { round_trips, commits: 9 });
-        let all = wire::encode(&((heartbeat, Some(progress), space, load), sizes, &measured));
-        assert_eq!(
-            all[with_sizes.len()..],
-            [1, 1, 1, b'w', 1, 2, 9],
-            "the encoding must not change"
-        );
-        assert_eq!(decode(&all).map(|(.., measured, _, _, _)| measured), Some(measured));
-        let delays = Some(Delays::from([(3, Duration::new(0, 4))]));
-        let with_delays = wire::encode(&(
-            (heartbeat, Some(progress), space, load),
-            sizes,
-            None::<Measurements>,
-            &delays,
-        ));
-        let last_two = |body: &[u8]| decode(body).map(|(.., delays, commit, _)| (delays, commit));
-        assert_eq!(last_two(&with_delays), Some((delays.clone(), None)));
-        let with_commit = [&with_delays[..], &[1, 8]].concat();
-        assert_eq!(last_two(&with_commit), Some((delays, Some(Timestamp(8)))));
-        let intent = Some(Intent { phase: Phase::Stopping, is_cleared: true, ..Intent::default() });
-        let with_intent = [&with_commit[..], &wire::encode(&intent)[1..]].concat();
-        assert_eq!(
-            with_intent[with_commit.len()..],
-            [1, 2, 0, 1, 0],
-            "the encoding must not change"
-        );
-        assert_eq!(decode(&with_intent).map(|(.., intent)| intent), Some(intent));
+        let message = Message {
+            heartbeat: Heartbeat { time, clock_error, commits: 7, oldest_snapshot: None },
+            progress: Some(Progress { disk, watermark: Timestamp(9), caller_state: None }),
+            space: Some(Space { stored_bytes: 5, capacity: Some(3) }),
+            load: Some(Load { apply_percent: 4, bytes_per_second: 6 }),
+            slot_sizes: Some(SlotSizes::default()),
+            measurements: Some(Measurements { round_trips, commits: 9 }),
+            delays: Some(Delays::from([(3, Duration::new(0, 4))])),
+            last_commit: Some(Timestamp(8)),
+        };
+        let fields: [&[u8]; 9] = [
+            &[1, 1, 0, 0, 7, 0],
+            &[1, 3, 1, 2, 0, 9, 0],
+            &[1, 5, 1, 3],
+            &[1, 4, 6],
+            &[1],
+            &[0; 256],
+            &[1, 1, 1, b'w', 1, 2, 9],
+            &[1, 1, 3, 0, 4],
+            &[1, 8],
+        ];
+        let stopping = Intent { phase: Phase::Stopping, is_cleared: true, ..Intent::default() };
+        for (intent, trailing) in [(Intent::default(), &[][..]), (stopping, &[1, 2, 0, 1, 0])] {
+            let body = message.encode(intent);
+            assert_eq!(body, [&fields.concat(), trailing].concat());
+            let (decoded, decoded_intent) = Message::decode(&body).expect("decodes");
+            assert_eq!(decoded.encode(decoded_intent), body);
+        }
     }
 }

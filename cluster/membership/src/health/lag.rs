@@ -39,8 +39,7 @@ const TARGETS_MAX: usize = 4_096;
 #[derive(Clone, Copy)]
 struct Report {
     watermark: Timestamp,
-    /// `None` before cluster version 6.
-    last_commit: Option<Timestamp>,
+    last_commit: Timestamp,
     serves_clients: bool,
 }
 
@@ -58,11 +57,11 @@ impl Lag {
     fn observe(&mut self, own: Timestamp, reports: &[Report], now: Instant) {
         self.targets.drain(..self.targets.partition_point(|(target, _)| *target <= own));
         let target = |report: &Report| match report.watermark.nanos_since(own) >= WATERMARK_GAP {
-            true => Some(report.watermark),
-            false => Some(report.last_commit?.min(report.watermark)),
+            true => report.watermark,
+            false => report.last_commit.min(report.watermark),
         };
         let known = self.targets.back().map_or(own, |(target, _)| *target);
-        if let Some(new) = reports.iter().filter_map(target).max().filter(|new| *new > known) {
+        if let Some(new) = reports.iter().map(target).max().filter(|new| *new > known) {
             let last = (self.targets.len() == TARGETS_MAX).then(|| self.targets.pop_back());
             self.targets.push_back((new, last.flatten().map_or(now, |(_, since)| since)));
         }
@@ -150,7 +149,7 @@ impl LagMonitor {
             let serves_clients = peer.role == Role::Full
                 && peer.state == NodeState::Member
                 && heartbeats.may_lead(peer.node);
-            let (watermark, last_commit) = (response.watermark()?, response.last_commit);
+            let (watermark, last_commit) = (response.watermark(), response.last_commit);
             Some(Report { watermark, last_commit, serves_clients })
         };
         let peers = membership.nodes().into_iter().filter(|one| one.node != membership.node_id());
@@ -170,11 +169,7 @@ mod tests {
     }
 
     fn report(watermark: u64, last_commit: u64) -> Report {
-        Report {
-            watermark: at(watermark),
-            last_commit: Some(at(last_commit)),
-            serves_clients: true,
-        }
+        Report { watermark: at(watermark), last_commit: at(last_commit), serves_clients: true }
     }
 
     /// Returns a function that takes the time, this node's watermark and the reports, and gives the

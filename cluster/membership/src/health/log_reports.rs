@@ -21,7 +21,7 @@ use std::time::Duration;
 use journal::PeerEntry;
 use journal::log::EntryId;
 use parking_lot::Mutex;
-use protocol::{Feature, JournalId, ServiceId};
+use protocol::{JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
 use transport::{Class, Network, Route};
 
@@ -39,7 +39,7 @@ const ROUNDS_PER_WARNING: u64 = 10;
 /// For each journal, the highest committed index that a node has synced.
 pub(crate) type SyncedIndexes = BTreeMap<JournalId, u64>;
 
-/// Follows the [`SyncedIndexes`] as trailing bytes. Needs `Feature::LogReports`.
+/// Is sent after the [`SyncedIndexes`].
 pub(crate) type LogReport = BTreeMap<JournalId, JournalReport>;
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -88,9 +88,6 @@ impl LogReports {
     fn send_to_all(&self, synced: &SyncedIndexes) {
         let Context { membership, journals, .. } = &*self.context;
         let peers = membership.peers().into_iter();
-        if !membership.version().has(Feature::LogReports) {
-            return peers.filter(|_| !synced.is_empty()).for_each(|node| self.send(node, synced));
-        }
         let known = |id| Some((id, journals.committed_entry(id)?, self.acknowledged(id)));
         let known: Vec<_> = self.context.journal_ids().filter_map(known).collect();
         for node in peers.filter(|_| !known.is_empty()) {
@@ -118,7 +115,7 @@ impl LogReports {
             };
             let leaderless: Vec<_> = self.context.journal_ids().filter(is_leaderless).collect();
             let is_due = synced != sent || round % ROUNDS_PER_REPEAT == 0 || !leaderless.is_empty();
-            if is_due && membership.version().has(Feature::WalRepair) {
+            if is_due {
                 self.send_to_all(&synced);
                 sent = synced;
             }
@@ -148,13 +145,12 @@ impl LogReports {
     }
 
     pub fn receive(&self, peer: u64, body: &[u8]) -> Result<(), String> {
-        let (synced, mut trailing) = wire::decode_prefix::<SyncedIndexes>(body)?;
+        let (synced, report): (SyncedIndexes, LogReport) = wire::decode(body)?;
         for (journal, index) in synced {
             let mut all = self.synced.lock();
             let known = all.entry(peer).or_default().entry(journal).or_default();
             *known = index.max(*known);
         }
-        let report: LogReport = wire::take_optional(&mut trailing)?;
         if self.context.hooks.mutation() != Some(Mutation::IgnoreLogReports) {
             let is_known = |(id, _): &(JournalId, _)| id.0 < self.context.shards.shard_count();
             report.into_iter().filter(is_known).for_each(|(id, one)| self.compare(peer, id, one));

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use protocol::{Feature, ServiceId};
+use protocol::ServiceId;
 use transport::{Class, Route};
 
 use super::stale_data_check::Answers;
@@ -23,7 +23,7 @@ use crate::{ChangeError, Membership, NodeError, Platform};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The body of a request to the start check that reports a loss instead. Needs `Feature::LogReports`.
+/// The body of a request to the start check that reports a loss instead.
 pub(crate) type HasLostCommits = bool;
 
 /// Takes step 1, and returns the error that ends the process.
@@ -64,8 +64,7 @@ pub(crate) async fn report(membership: &Membership, reason: &str) -> NodeError {
         }
     };
     let asked: Vec<_> = membership.peers().into_iter().map(|node| Box::pin(ask(node))).collect();
-    let is_recorded = membership.version().has(Feature::LogReports)
-        && !asked.is_empty()
+    let is_recorded = !asked.is_empty()
         && tokio::time::timeout(REPORT_TIMEOUT, futures::future::select_all(asked)).await.is_ok();
     let alert = if is_recorded { "" } else { " No other node has recorded the loss yet." };
     NodeError::DataDirectory(format!(

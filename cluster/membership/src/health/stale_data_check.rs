@@ -30,7 +30,7 @@ use futures::future::{BoxFuture, join_all};
 use journal::{Node as Journals, PeerEntry};
 use protocol::journal::Position;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, JournalId, ServiceId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use transport::{Caller, Class, Network, Route, Service, Transport};
 
@@ -48,8 +48,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const ROUNDS_PER_WARNING: u64 = 40;
 
-/// For each journal, the entries that a starting node may have helped to commit. They follow the
-/// [`Acknowledged`] as trailing bytes.
+/// For each journal, the entries that a starting node may have helped to commit.
 pub(crate) type PeerEntries = BTreeMap<JournalId, PeerEntry>;
 
 /// The answers to a start check, by peer.
@@ -79,10 +78,9 @@ impl Service for StaleDataService {
                 return Box::pin(std::future::ready(Ok(wire::encode(&()))));
             }
             let changes = self.changes.clone();
-            let may_record = self.context.membership.version().has(Feature::LogReports);
             return Box::pin(async move {
-                let node = u32::try_from(caller.node).ok().filter(|_| may_record);
-                let recorded = lost_commits::record(&changes, node.ok_or("not supported")?).await;
+                let node = u32::try_from(caller.node).map_err(|_| "not a member")?;
+                let recorded = lost_commits::record(&changes, node).await;
                 recorded.map(|()| wire::encode(&())).map_err(|error| error.to_string())
             });
         }
@@ -109,8 +107,7 @@ pub(crate) async fn ask_peers(peers: Vec<u64>, network: &Network) -> Answers {
     let ask = async |node| {
         let route = Route { node, class: Class::Control, service: ServiceId::StaleDataCheck };
         let body = network.request(route, wire::encode(&()), REQUEST_TIMEOUT).await.ok()?;
-        let (acknowledged, mut trailing) = wire::decode_prefix::<Vec<Acknowledged>>(&body).ok()?;
-        Some((node, (acknowledged, wire::take_optional::<PeerEntries>(&mut trailing).ok()?)))
+        Some((node, wire::decode(&body).ok()?))
     };
     join_all(peers.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
@@ -267,7 +264,7 @@ pub(crate) fn check(
             journals.has_log(*journal) && journals.missing_index(*journal).is_none();
         match (*log_index > last_index, must_match && in_storage > stored) {
             (false, false) => {}
-            // Before cluster version 5, no peer knows the last index of a former leader.
+            // The peers may not know the last index of a former leader.
             (false, true) if has_whole_log && ends_before(in_storage) => old_copy = Some(journal),
             // A copy of another node's storage, or an empty one, says nothing about the age of the log.
             (false, true) if identity.may_lack_slots || has_whole_log && stored.0 == 0 => {}

@@ -95,15 +95,10 @@ impl Drop for Announcement<'_> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Answer {
     pub(crate) intent: Intent,
-    pub(crate) disk: Option<DiskHealth>,
+    pub(crate) disk: DiskHealth,
 }
 
 impl Answer {
-    /// The answer of a node that announces nothing, as nodes up to release 0.5.0 do.
-    pub fn of_disk(disk: Option<DiskHealth>) -> Answer {
-        Answer { intent: Intent::default(), disk }
-    }
-
     pub(crate) fn not_working(&self) -> Option<NotWorking> {
         NotWorking::of(self.intent, self.disk)
     }

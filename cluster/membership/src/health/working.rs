@@ -18,8 +18,7 @@ pub(crate) enum Phase {
     Stopping,
 }
 
-/// What a node says in its heartbeats about starting and stopping. The default is not sent, and so it also
-/// stands for a node of an earlier release.
+/// What a node says in its heartbeats about starting and stopping. The default is not sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Intent {
     pub phase: Phase,
@@ -42,13 +41,13 @@ pub enum NotWorking {
 }
 
 impl NotWorking {
-    /// Judges a node that has answered. `disk` is `None` if its release does not report one.
-    pub(crate) fn of(intent: Intent, disk: Option<DiskHealth>) -> Option<NotWorking> {
+    /// Judges a node that has answered.
+    pub(crate) fn of(intent: Intent, disk: DiskHealth) -> Option<NotWorking> {
         match intent.phase {
             Phase::Stopping => Some(NotWorking::Stopping),
             Phase::Starting => Some(NotWorking::Starting),
             Phase::InService if intent.is_cleared => Some(NotWorking::ClearedToStop),
-            Phase::InService => disk.filter(|disk| disk.is_unusable()).map(NotWorking::Disk),
+            Phase::InService => disk.is_unusable().then_some(NotWorking::Disk(disk)),
         }
     }
 }

@@ -16,14 +16,11 @@
 //! sends it one of them at a time. It writes them to its WAL, and then applies one after another.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use journal::EntryLimits;
-use protocol::Feature;
 use protocol::delivery::{ApplyError, Delivery, DeliverySink};
 
-use crate::table::changes::MembershipChanges;
-use crate::{Membership, NodeRecord, Role};
+use crate::{Membership, Role};
 
 /// How often a large value is in memory on its way to a file: in the commit, in the batch of the merge, in
 /// its page, in the page's record, and twice while the LSM tree encodes its block.
@@ -39,7 +36,6 @@ const COMMIT_BYTES_MAX: u64 = 258 << 20;
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
 const WAL_CACHE_BYTES_MAX: u64 = 16 << 20;
 const SHARD_BYTES_MIN: usize = 1 << 20;
-const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shares of the stages, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,25 +107,6 @@ impl DeliverySink for TakingTurns {
         let take_turn = || large_turn.try_lock().unwrap_or_else(|_| large_turn.blocking_lock());
         let _turn = sizes.any(|bytes| bytes > *large_bytes).then(take_turn);
         self.sink.apply(delivery)
-    }
-}
-
-/// Publishes the limit of a node that has registered before its cluster version allowed that.
-pub(super) async fn publish_after_upgrade(
-    membership: Arc<Membership>,
-    changes: Arc<MembershipChanges>,
-    bytes: u64,
-) {
-    let publish = || {
-        changes.transact(|snapshot| {
-            let own = snapshot.present().filter(|record| record.node == membership.node_id());
-            let with_limit =
-                |own: &NodeRecord| NodeRecord { commit_bytes: Some(bytes), ..own.clone() };
-            Ok((own.map(|own| with_limit(own).write()).collect(), ()))
-        })
-    };
-    while !membership.version().has(Feature::CommitLimits) || publish().await.is_err() {
-        runtime::ticks::next(PUBLISH_INTERVAL).await;
     }
 }
 

@@ -20,12 +20,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use protocol::{Feature, JournalId, ServiceId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use runtime::clock::{counter_nanos, machine_time};
 use runtime::{Clock, SystemClock, kernel_clock_error};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
-use transport::{CallError, Caller, Class, Network, Refusal, Route, Service, Transport};
+use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use self::chrony::NoBound;
 use self::estimator::{CEILING_MARGIN, Estimator, Local};
@@ -33,7 +33,6 @@ pub use self::peer::Report;
 use self::peer::{Bounds, SECOND, Source};
 use self::reference::Duty;
 pub use self::reference::{ClockId, ReferenceReport};
-use crate::health::heartbeat::Heartbeat;
 use crate::transfer::streams::regions;
 use crate::{Membership, NodeError, NodeRecord, wire};
 
@@ -62,7 +61,7 @@ const WARNING_NANOS: i64 = SECOND / 10;
 /// The node's status shows a warning if its clock bound is wider than this.
 const WIDE_BOUND_NANOS: i64 = SECOND / 100;
 
-/// A peer's answer to a clock probe. Release 0.5.0 sends only the first part.
+/// A peer's answer to a clock probe.
 type Answer = (Report, ReferenceReport);
 
 /// Keeps this node's clock in agreement with the others'.
@@ -169,9 +168,7 @@ impl ClockSync {
             return Duty::Pledge;
         }
         let leader = self.journal_status().and_then(|status| status.leader);
-        let may_claim = self.may_be_reference
-            && leader == Some(self.membership.node_id().into())
-            && self.membership.version().has(Feature::ReferenceClock);
+        let may_claim = self.may_be_reference && leader == Some(self.membership.node_id().into());
         if may_claim { Duty::Claim } else { Duty::Grant }
     }
 
@@ -266,50 +263,11 @@ impl ClockSync {
     async fn probe(&self, node: u64, is_urgent: bool) -> Option<(Answer, Bounds)> {
         let route = Route { node, class: Class::Control, service: ServiceId::Clock };
         let claim = self.with_estimator(|estimator| estimator.references.claim(counter_nanos()));
-        let ask = || self.network.request(route, wire::encode(&(is_urgent, claim)), PROBE_TIMEOUT);
-        let is_missing =
-            |error: &CallError| matches!(error, CallError::Refused(Refusal::NoService { .. }));
+        let request = wire::encode(&(is_urgent, claim));
         let low = counter_nanos();
-        match ask().await {
-            Ok(body) => {
-                let round_trip = Bounds { low, high: counter_nanos() };
-                let (report, mut trailing) = wire::decode_prefix(&body).ok()?;
-                Some(((report, wire::take_optional(&mut trailing).ok()?), round_trip))
-            }
-            Err(error) if is_missing(&error) => {
-                let legacy =
-                    self.probe_legacy(Route { service: ServiceId::Heartbeat, ..route }).await?;
-                // The peer lacks the clock service, which suggests an old binary. But a current
-                // binary also lacks it briefly while it starts, so ask again before treating the
-                // peer as old.
-                ask().await.is_err_and(|error| is_missing(&error)).then_some(legacy)
-            }
-            Err(_) => None,
-        }
-    }
-
-    /// Probes the clock of a node that runs a binary of cluster version 1. Such a node reports its
-    /// wall clock and the clock's error bound only in its heartbeat.
-    async fn probe_legacy(&self, route: Route) -> Option<(Answer, Bounds)> {
-        let low = counter_nanos();
-        let heartbeat: Heartbeat = self.membership.call(route, &(), PROBE_TIMEOUT).await.ok()?;
+        let body = self.network.request(route, request, PROBE_TIMEOUT).await.ok()?;
         let round_trip = Bounds { low, high: counter_nanos() };
-        // The heartbeat of an older binary does not include the peer's hardware time counter, so
-        // derive the counter from the wall clock time in the heartbeat. This assumes that the
-        // offset between wall clock and counter is the same on both nodes. The assumption holds
-        // exactly if they run on the same machine.
-        let (wall, wall_error) = (local().wall, nanos(heartbeat.clock_error));
-        let record = self.membership.get(u32::try_from(route.node).ok()?)?;
-        let report = Report {
-            counter: heartbeat.time.0.cast_signed().checked_sub(wall)?,
-            is_loopback: is_loopback(&record.node_addr),
-            wall,
-            wall_error,
-            source: Source::LegacyWall,
-            clock: wall,
-            bounds: Bounds::exact(wall).widened(wall_error),
-        };
-        Some(((report, ReferenceReport::default()), round_trip))
+        Some((wire::decode(&body).ok()?, round_trip))
     }
 
     async fn round(self: &Arc<Self>, timeout: Duration, is_idle: bool) {
@@ -464,7 +422,7 @@ impl ClockSync {
         let warning = match report.source {
             Source::Unset => None,
             Source::Measured => wall_warning(node, report.wall - report.clock),
-            Source::Wall | Source::LegacyWall => (!is_explained).then(|| {
+            Source::Wall => (!is_explained).then(|| {
                 format!("The clock of node {node} is {offset_ms:+.1} ms from this one's, beyond their bounds: reads may be stale.")
             }),
         };
@@ -521,16 +479,15 @@ impl Service for ClockSync {
     }
 
     fn request(&self, _caller: Caller, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let answer = wire::decode_prefix::<bool>(&body).and_then(|(is_urgent, mut trailing)| {
+        let answer = wire::decode::<(bool, Option<ClockId>)>(&body).map(|(is_urgent, claim)| {
             if is_urgent {
                 self.wake.notify_one();
             }
-            let claim: Option<ClockId> = wire::take_optional(&mut trailing)?;
             let answer: Answer = self.with_estimator(|estimator| {
                 let local = local();
                 (estimator.report(local), estimator.references.answer(claim, local.counter))
             });
-            Ok(wire::encode(&answer))
+            wire::encode(&answer)
         });
         Box::pin(std::future::ready(answer))
     }

@@ -134,7 +134,7 @@ pub trait Hooks: Send + Sync {
         normal
     }
 
-    /// Whether a gain copies the old versions that do not fit into a page, as from cluster version 4 on.
+    /// Whether a gain copies the old versions that do not fit into a page.
     fn pages_history(&self) -> bool {
         true
     }

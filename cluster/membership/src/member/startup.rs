@@ -20,7 +20,7 @@ use journal::{
 use protocol::delivery::DeliverySink;
 use protocol::journal::Position;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, JournalId, ServiceId};
+use protocol::{JournalId, ServiceId};
 use runtime::Clock;
 use storage::{Storage, StorageOptions};
 use tokio::sync::watch;
@@ -59,7 +59,7 @@ use crate::transfer::moves::TransferService;
 use crate::transfer::repair::{RepairService, RepairState, Repairer};
 use crate::transfer::replacement::ReleaseService;
 use crate::transfer::resync::{self, Cause, Resync};
-use crate::transfer::snapshot::{ResumableSnapshotService, SnapshotService};
+use crate::transfer::snapshot::ResumableSnapshotService;
 use crate::transfer::streams;
 use crate::transfer::trimming::{GapGuard, StorageEvents, TrimService, Trimmer};
 use crate::{FailureSignal, Identity, Membership, NodeError, Platform, Role};
@@ -200,8 +200,7 @@ impl Startup {
             }
         };
         storage.follow_version(membership.version().clone());
-        let version = membership.version().clone();
-        network.relay_when(move || version.has(Feature::Relays));
+        network.set_relaying(true);
         let heartbeats = Heartbeats::new(
             membership.clone(),
             network.clone(),
@@ -349,8 +348,7 @@ impl Startup {
             waits_for_voters: self.waits_for_voters(),
             cache_bytes: self.config.budget.wal_cache_bytes,
             limits: self.entry_limits.clone(),
-            may_repair: !may_vote_alone && self.membership.version().has(Feature::WalRepair),
-            version: self.membership.version().clone(),
+            may_repair: !may_vote_alone,
             stored: self.stored_commits.clone(),
             has_remote_readers: Some(self.has_remote_readers.subscribe()),
             reading_nodes: Some(self.prompt_nodes.subscribe()),
@@ -411,11 +409,7 @@ impl Startup {
         let logs = context.journal_ids().map(observed).collect();
         let transport: Arc<dyn Transport> = Arc::new(config.network.clone());
         let leaders = Arc::new(ShardLeaders { membership: membership.clone(), journals });
-        let remote = Arc::new(RpcRemoteShards::new(
-            transport.clone(),
-            leaders,
-            membership.version().clone(),
-        ));
+        let remote = Arc::new(RpcRemoteShards::new(transport.clone(), leaders));
         let shard_bytes = config.budget.shard_bytes(context.shards.shard_count() as usize);
         let limits = config.hooks.adjudicator_config().within(shard_bytes);
         let adjudicators =
@@ -535,7 +529,6 @@ impl Startup {
         rpc.register(ServiceId::Trim, Arc::new(TrimService(trimmer.clone())));
         rpc.register(ServiceId::ClusterVersion, Arc::new(VersionService(versions.clone())));
         rpc.register(ServiceId::Join, Arc::new(join));
-        rpc.register(ServiceId::Snapshot, Arc::new(SnapshotService(context.clone())));
         let resumable = ResumableSnapshotService::new(context.clone());
         rpc.register(ServiceId::ResumableSnapshot, Arc::new(resumable));
         rpc.register(ServiceId::Address, Arc::new(AddressService(self.membership.clone())));

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use journal::{LeaderState, TransferGuard};
 use parking_lot::Mutex;
-use protocol::{Feature, JournalId, ServiceId, ShardId};
+use protocol::{JournalId, ServiceId, ShardId};
 use tokio::time::Instant;
 use transport::{Caller, Class, Route, Service};
 
@@ -66,9 +66,6 @@ impl LeaderState for HandoverService {
         to: u64,
     ) -> BoxFuture<'static, TransferGuard> {
         Box::pin(async move {
-            if !self.membership.version().has(Feature::LeaderHandover) {
-                return Box::new(()) as TransferGuard;
-            }
             let shard = ShardId(journal.0);
             let (pause, drained) = self.adjudicators.drain(shard);
             if let Err(reason) = self.send(shard, to, drained).await {

@@ -25,7 +25,7 @@ use protocol::storage::ReadStorage;
 use protocol::transaction::{
     CommitRequest, Outcome, Refusal, TransactionStatus, size_of_row_deltas,
 };
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use storage::Storage;
 
 use self::deliveries::AwaitedCommits;
@@ -172,13 +172,7 @@ async fn isolated(context: &Context) {
 
 impl Commit for CommitService {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
-        let has_old_nodes = || {
-            self.context.membership.is_multi_node()
-                && !self.context.membership.version().has(Feature::LongKeys)
-        };
-        let is_stored =
-            |key: &[u8]| matches!(self.context.storage.get(key, request.tau_start), Ok(Some(_)));
-        if let Err(refusal) = key_guard::check(&request, has_old_nodes, is_stored) {
+        if let Err(refusal) = key_guard::check(&request) {
             return Box::pin(std::future::ready(Outcome::Refused(refusal)));
         }
         let bytes = request.writes.size_bytes() + size_of_row_deltas(&request.row_deltas);

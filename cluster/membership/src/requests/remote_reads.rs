@@ -298,7 +298,7 @@ impl Replicas for RemoteReplicas {
     }
 
     fn watermark_of(&self, node: u32) -> Option<Timestamp> {
-        Some(self.heartbeats.last_response(node)?.progress?.watermark)
+        Some(self.heartbeats.last_response(node)?.watermark())
     }
 
     fn version(&self) -> ClusterVersion {

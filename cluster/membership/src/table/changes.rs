@@ -9,7 +9,7 @@ use protocol::adjudication::Commit;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Outcome, Write};
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use tokio::time::Instant;
 
 use crate::health::disk::forwarding;
@@ -116,18 +116,6 @@ impl MembershipChanges {
     pub(crate) async fn execute_here(&self, command: &Command) -> Result<String, ChangeError> {
         let membership = &self.context.membership;
         let is_reachable = &|node| membership.is_reachable(node);
-        if matches!(command, Command::Set { placement: Some(PlacementMode::Auto), .. })
-            && !membership.version().has(Feature::AutomaticPlacement)
-        {
-            let reason = "automatic placement needs cluster version 3; finish the upgrade first";
-            return Err(ChangeError::Refused(reason.to_owned()));
-        }
-        if matches!(command, Command::Set { divide, copies, .. } if divide.is_some() || copies.is_some())
-            && !membership.version().has(Feature::WholeCopies)
-        {
-            let reason = "--divide and --copies need cluster version 4; finish the upgrade first";
-            return Err(ChangeError::Refused(reason.to_owned()));
-        }
         if let Command::Recover { lost } = command {
             // Declaring nodes lost cannot be undone, so validate the command first.
             commands::decide(&membership.snapshot(), command, is_reachable, is_reachable)?;
@@ -217,13 +205,10 @@ impl MembershipChanges {
             }
             // Only a new cluster starts with automatic placement. An upgraded one has rows here,
             // and keeps its layout.
-            let version = self.context.membership.version();
-            if snapshot.nodes.is_empty() && version.has(Feature::AutomaticPlacement) {
+            if snapshot.nodes.is_empty() {
                 let placement = PlacementMode::Auto;
                 let mut settings = ClusterSettings { placement, ..snapshot.settings.clone() };
-                if version.has(Feature::WholeCopies) {
-                    settings.division.mode = divide;
-                }
+                settings.division.mode = divide;
                 writes.push(settings.write());
             } else if !replaced.is_empty() || !is_current && wanted.held != listed {
                 writes.push(snapshot.settings.write());

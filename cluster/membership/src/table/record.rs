@@ -5,9 +5,8 @@
 //! settings   version │ voters per journal, leader regions │ placement mode, preferred voters │ division │ slot weights │ lost commits
 //! ```
 //!
-//! A full member without tags is written in version 1, which older binaries also read. The
-//! slots, the placement mode and the preferred voters are written only from cluster version 3 on,
-//! the division and the weights from version 4 on, and the lost commits and the largest commit from version 6 on.
+//! A full member without tags, slots or a commit limit is written in version 1. A row may end before
+//! any of its later parts, which then have their defaults.
 
 use std::collections::BTreeSet;
 
@@ -71,8 +70,7 @@ pub enum Role {
     /// The node serves SQL, but reads rows from the nearest nodes that store them. It is never a
     /// Raft voter.
     Gateway,
-    /// The node stores all rows and serves SQL, but is never a Raft voter. This role needs cluster
-    /// version 2.
+    /// The node stores all rows and serves SQL, but is never a Raft voter.
     Reader,
 }
 
@@ -167,7 +165,7 @@ pub struct NodeRecord {
     #[serde(skip)]
     pub share: StorageShard,
     /// Whether the node was started with `--ephemeral`, so that the cluster removes it when it
-    /// dies. Set only from cluster version 3 on.
+    /// dies.
     #[serde(skip)]
     pub is_ephemeral: bool,
     /// The slots that the node must store now: the assigned ones, and those that it may not drop
@@ -251,7 +249,7 @@ impl NodeRecord {
     }
 
     /// The slots that `receiver` must gain after it has initialized its storage from this node. `None`
-    /// if it must not copy from this node. Slots can be gained only from cluster version 3 on.
+    /// if it must not copy from this node.
     pub fn missing_for(&self, receiver: &NodeRecord) -> Option<SlotSet> {
         let missing = receiver.wanted_slots() - self.held_slots();
         let is_source = self.can_seed(receiver.role, StorageShard::NONE)
@@ -277,8 +275,6 @@ impl NodeRecord {
             return postcard::serialize_with_flavor(&(self.is_ephemeral, slots), bytes)
                 .expect("plain data");
         }
-        // Append the `is_ephemeral` byte only for an ephemeral node, so that the rows of all other
-        // nodes keep the encoding of cluster version 2.
         bytes.extend(self.is_ephemeral.then_some(1_u8));
         bytes
     }
@@ -316,7 +312,7 @@ pub enum PlacementMode {
     /// Each node keeps the rows that it has, and a new node gets the rows of its role.
     #[default]
     Manual,
-    /// The placer decides. Needs cluster version 3.
+    /// The placer decides.
     Auto,
 }
 
@@ -491,14 +487,18 @@ mod tests {
         let settings =
             ClusterSettings { journal_replicas: 6, leader_regions, ..ClusterSettings::default() };
         let written = settings.write();
-        assert_eq!(written.value.as_deref(), Some(&b"\x01\x06\x01\x02eu"[..]), "as in version 2");
+        assert_eq!(
+            written.value.as_deref(),
+            Some(&b"\x01\x06\x01\x02eu"[..]),
+            "without the later parts"
+        );
         let automatic = ClusterSettings {
             placement: PlacementMode::Auto,
             voters: vec![vec![1, 2, 3]],
             ..settings.clone()
         };
         let value = automatic.write().value.expect("a value");
-        assert_eq!(value[6..], [1, 1, 3, 1, 2, 3], "as in version 3");
+        assert_eq!(value[6..], [1, 1, 3, 1, 2, 3], "without the division");
         assert_eq!(ClusterSettings::decode(&value), Some(automatic));
         let division =
             Division { mode: crate::Divide::Auto, copies: Some(4), ..Division::default() };

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
+use protocol::ServiceId;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, ServiceId};
 use serde::{Deserialize, Serialize};
 use storage::digest::{Digest, DigestRequest, END};
 use tokio::time::{Instant, sleep, timeout};
@@ -25,14 +25,13 @@ use transport::{Caller, Class, Route, Service};
 
 use self::report::differing_slots;
 pub use self::report::{Differences, DifferingKey, Report};
+use crate::member::Context;
 use crate::member::platform::blocking;
-use crate::member::{Context, wal_scrub};
-use crate::{Membership, NodeState, Role, wire};
+use crate::{NodeState, Role, wire};
 
 /// The size of a range on the node that is asked first. The others may read twice as much.
 const RANGE_BYTES: u32 = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const WAL_TIMEOUT: Duration = Duration::from_secs(300);
 const WATERMARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node is left out after this many failures at one range. They outlast the repair of a bad block.
 const FAILURES_MAX: u32 = 12;
@@ -42,7 +41,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 enum Request {
     Digest(DigestRequest),
     Finished(Report),
-    VerifyWal,
 }
 
 /// A digest, and how long it took to compute.
@@ -62,13 +60,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub(crate) fn new(context: Arc<Context>) -> Result<Comparison, String> {
-        if !context.membership.version().has(Feature::ReplicaComparison) {
-            let version = Feature::ReplicaComparison.version();
-            return Err(format!(
-                "comparing replicas needs cluster version {version}: finalize the upgrade"
-            ));
-        }
+    pub(crate) fn new(context: Arc<Context>) -> Comparison {
         let mut records = context.membership.nodes();
         records.retain(|one| one.role != Role::Witness);
         let joining = records.extract_if(.., |one| one.state == NodeState::Joining);
@@ -77,7 +69,7 @@ impl Comparison {
         records.sort_by_key(|one| std::cmp::Reverse(one.held_slots().len()));
         let nodes = records.iter().map(|one| one.node).collect();
         let (next, failures, busy) = Default::default();
-        Ok(Comparison { context, nodes, next, failures, busy, report })
+        Comparison { context, nodes, next, failures, busy, report }
     }
 
     /// Whether this node runs the periodic passes: it has the lowest id of those that answer.
@@ -183,11 +175,6 @@ fn route(node: u64) -> Route {
     Route { node, class: Class::Bulk, service: ServiceId::Comparison }
 }
 
-/// Makes `node` verify its WAL. Without an answer, that WAL does not count as intact.
-pub(crate) async fn has_intact_wal(membership: &Membership, node: u64) -> bool {
-    membership.call::<bool>(route(node), &Request::VerifyWal, WAL_TIMEOUT).await == Ok(true)
-}
-
 async fn ask(context: &Context, node: u32, request: DigestRequest) -> Result<Timed, String> {
     if node == context.membership.node_id() {
         return answer(context, request).await;
@@ -213,11 +200,6 @@ impl Service for ComparisonService {
         Box::pin(async move {
             match wire::decode(&body)? {
                 Request::Digest(request) => Ok(wire::encode(&answer(&context, request).await?)),
-                Request::VerifyWal => {
-                    let platform = context.platform.clone();
-                    blocking(&*platform, move || wire::encode(&wal_scrub::is_intact(&context)))
-                        .await
-                }
                 Request::Finished(report) => {
                     context.compared.lock().update(report);
                     Ok(wire::encode(&()))

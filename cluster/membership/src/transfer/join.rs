@@ -34,7 +34,7 @@ use crate::member::hooks::{Hooks, Mutation};
 use crate::member::identity::{ClusterConfig, JoinProgress};
 use crate::member::platform::Folder;
 use crate::table::view;
-use crate::transfer::snapshot::{FetchError, Fetcher, may_gain};
+use crate::transfer::snapshot::{FetchError, Fetcher};
 use crate::{Identity, NodeError, NodeRecord, Platform};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -157,7 +157,7 @@ impl Admission {
         }
         let complete = |identity: &mut Identity| {
             identity.joined = Some(JoinProgress::Complete);
-            identity.may_lack_slots = may_gain(identity);
+            identity.may_lack_slots = true;
         };
         if platform.exists(Folder::CompleteSnapshot) {
             // Its membership table lacks this node, and maybe others.

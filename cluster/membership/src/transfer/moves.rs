@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::threshold::Threshold;
-use protocol::{Feature, ServiceId, Timestamp};
+use protocol::{ServiceId, Timestamp};
 use storage::moves::{PageError, PageRequest, RowHistory, SlotPage};
 use storage::{Slots, Storage};
 use tokio::time::{Instant, sleep, timeout};
@@ -206,10 +206,7 @@ impl Mover {
 
     /// Deletes for a while, reports the held slots, and copies for a while.
     async fn advance(&self) -> Result<(), String> {
-        let Context { storage, membership, .. } = &*self.context;
-        if !membership.version().has(Feature::SlotMoves) {
-            return Err("cluster version 3 is not active on this node yet".to_owned());
-        }
+        let storage = &self.context.storage;
         // Deletion comes first, because it frees space even while no report can commit.
         self.delete().await?;
         let (before, kept) = (storage.slots(), self.report().await?);
@@ -390,15 +387,11 @@ impl Mover {
             }
         };
         let call = membership.call_with(route, request, PAGE_TIMEOUT, service::decode_page);
-        let page = tokio::select! {
+        tokio::select! {
             biased;
-            answer = call => answer?,
-            () = silence => return Err(format!("node {donor} has stopped answering")),
-        };
-        Ok(page.map(|mut page| {
-            page.uncut_since.take_if(|_| !membership.version().has(Feature::PagedHistory));
-            page
-        }))
+            answer = call => answer,
+            () = silence => Err(format!("node {donor} has stopped answering")),
+        }
     }
 }
 

@@ -5,9 +5,6 @@
 //! | is fetched | goes on |
 //! | has no intact copy on a reachable node | keeps its files, keeps the writes to the range aside, reports it as missing, and tries again |
 //! | cannot be restored by itself | marks its storage as corrupt, and so [copies all its rows](crate::transfer::resync) |
-//!
-//! Release 0.5.0 cannot open storage that keeps writes aside. So until the cluster has [`Feature::LostRanges`], a
-//! node does that only if it could otherwise never apply its next commit, and never finalize the upgrade.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,9 +14,9 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use protocol::ServiceId;
 use protocol::paging::RemoteReadError;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::{Feature, ServiceId};
 use runtime::Clock;
 use storage::engine::KeyRange;
 use storage::repair::{Fetch, FetchError, RangePart, RangeRequest, Repair};
@@ -51,8 +48,6 @@ const SETBACKS_MAX: u32 = 12;
 const MISSING_AFTER: Duration = Duration::from_secs(10);
 /// Commits wait this long for a donor. Then their writes are kept aside.
 const COMMITS_WAIT: Duration = Duration::from_secs(2);
-/// Without [`Feature::LostRanges`], they wait this long while all nodes run.
-const COMMITS_WAIT_BEFORE_UPGRADE: Duration = Duration::from_secs(60);
 /// The longest wait of [`RepairState::attempt`].
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -104,9 +99,7 @@ impl RepairState {
 
     /// A witness stores so little that it is copied whole.
     fn has_donors(&self, membership: &Membership) -> bool {
-        self.role != Role::Witness
-            && membership.version().has(Feature::RangeRepair)
-            && membership.is_multi_node()
+        self.role != Role::Witness && membership.is_multi_node()
     }
 }
 
@@ -208,9 +201,7 @@ impl Repairer {
             let is_final = match &failure {
                 Failure::Fetch(FetchError::NoDonor(_)) => !state.has_donors(membership),
                 // The node catches up once it keeps its writes aside.
-                Failure::Fetch(FetchError::TooOld) => {
-                    repair.is_apply_blocked() && !self.may_set_aside(repair, progressed_at)
-                }
+                Failure::Fetch(FetchError::TooOld) => false,
                 Failure::Engine(EngineError::Full { .. } | EngineError::Unavailable(_)) => false,
                 Failure::Engine(EngineError::BadBlock { .. } | EngineError::Fatal(_)) => {
                     setbacks += 1;
@@ -221,7 +212,6 @@ impl Repairer {
             };
             let is_missing = is_final || is_awaited || progressed_at.elapsed() >= MISSING_AFTER;
             if (is_missing || repair.is_apply_blocked() && progressed_at.elapsed() >= COMMITS_WAIT)
-                && self.may_set_aside(repair, progressed_at)
                 && let Err(error) = self.on_disk(|repair| repair.set_aside()).await
             {
                 tracing::warn!(%error, "could not set a bad block aside");
@@ -254,16 +244,6 @@ impl Repairer {
             }
             pause = PAUSE_MAX.min(pause * 2);
         }
-    }
-
-    fn may_set_aside(&self, repair: &Repair<'_>, progressed_at: Instant) -> bool {
-        let (membership, peers) = (&self.membership, self.membership.peers());
-        let is_hopeless = peers.is_empty()
-            || progressed_at.elapsed() >= COMMITS_WAIT_BEFORE_UPGRADE
-                && peers.iter().all(|node| membership.is_reachable(*node as u32));
-        membership.version().has(Feature::LostRanges)
-            || repair.has_holes()
-            || repair.is_apply_blocked() && is_hopeless
     }
 
     async fn on_disk<T: Send + 'static>(

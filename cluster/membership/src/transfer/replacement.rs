@@ -139,7 +139,7 @@ pub async fn ask_for_release(network: &Network, peer: u32) -> Result<(), String>
 
 /// A warning to the node at `address` that it may have created a separate cluster by mistake. The
 /// sender's cluster has a member with that address. The warning is sent over the same channel as
-/// join requests. It is encoded as JSON so that older binaries refuse it.
+/// join requests. It is encoded as JSON, which tells it from them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Claim {
     pub address: String,

@@ -46,7 +46,7 @@ use crate::member::platform::{Folder, blocking, open_storage};
 use crate::member::startup::journal_config;
 use crate::table::view;
 use crate::transfer::repair::Repairer;
-use crate::transfer::snapshot::{FetchError, Fetcher, may_gain};
+use crate::transfer::snapshot::{FetchError, Fetcher};
 use crate::{Identity, Membership, NodeError, NodeRecord, NodeState, Platform};
 
 /// The pause before the next attempt, after copying storage has failed from every source node.
@@ -214,7 +214,7 @@ impl Resync {
                     } else if is_recent(&positions)
                         || self.mutation == Some(Mutation::AcceptOldCopy)
                     {
-                        platform.update_identity(&|own| own.may_lack_slots = may_gain(own))?;
+                        platform.update_identity(&|own| own.may_lack_slots = true)?;
                         return platform.rename(partial, Folder::CompleteSnapshot).map(|()| true);
                     } else {
                         tracing::warn!(source, "that node's storage is behind too");
@@ -251,8 +251,7 @@ impl Resync {
             let is_distant = one.locality.region != own.locality.region;
             let one = NodeRecord { state: NodeState::Member, ..one };
             let missing = one.missing_for(&own)?.len();
-            let is_source = one.node != node_id && (missing == 0 || may_gain(&self.identity));
-            is_source.then_some((missing, is_distant, u64::from(one.node)))
+            (one.node != node_id).then_some((missing, is_distant, u64::from(one.node)))
         };
         let sources: BTreeSet<_> = self.membership.nodes().into_iter().filter_map(rank).collect();
         sources.into_iter().map(|(_, _, node)| node).collect()

@@ -1,30 +1,27 @@
 //! Streams a snapshot of one node's storage to a node that joins, or that has fallen too far behind
 //! the journals. This file is the receiver's side.
 //!
-//! Raft snapshots carry no rows, so rows are transferred separately. The request contains a
-//! *selection*, a byte string that says which rows to send: it is empty for all rows, one byte long
-//! for the membership table only, or else an encoded `StorageShard`. From cluster version 3 on, a node
-//! asks for the slots that its membership row wants. The source sends those that it holds, and the
-//! node [gains](crate::transfer::moves) the others once it runs.
+//! Raft snapshots carry no rows, so rows are transferred separately. A witness asks for the
+//! membership table, and any other node for the slots that its membership row wants. The source
+//! sends those that it holds, and the node [gains](crate::transfer::moves) the others once it runs.
 //!
-//! From cluster version 2 on, a transfer is resumable. The receiver stores its position with each
-//! chunk, and the source keeps the snapshot for a while after the stream breaks. The source's first
-//! message says whether it resumes or starts over.
+//! A transfer is resumable. The receiver stores its position with each chunk, and the source keeps
+//! the snapshot for a while after the stream breaks. The source's first message says whether it
+//! resumes or starts over.
 
 mod service;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use protocol::{Feature, ServiceId};
+use protocol::ServiceId;
 use serde::{Deserialize, Serialize};
 use storage::KvEngine;
 use storage::copy::{Position, copy_in};
 use tokio::time::Instant;
 use transport::{Class, Network, Route, Stream, Transport};
 
-pub(crate) use self::service::{ResumableSnapshotService, SnapshotService};
+pub(crate) use self::service::ResumableSnapshotService;
 use crate::member::platform::{Folder, blocking};
 use crate::{Identity, Platform, Role, wire};
 
@@ -43,6 +40,7 @@ const WANTED_SLOTS: &[u8] = &[2];
 
 #[derive(Serialize, Deserialize)]
 struct Request {
+    /// [`MEMBERSHIP_ONLY`] or [`WANTED_SLOTS`].
     selection: Vec<u8>,
     position: Option<Position>,
 }
@@ -55,12 +53,6 @@ pub enum FetchError {
     /// The snapshot could not be stored.
     #[error("{0}")]
     Local(String),
-}
-
-/// Whether the node may start from a snapshot that lacks some of its slots. The prepared version counts,
-/// because a node that needs a resync may have missed the activation.
-pub fn may_gain(identity: &Identity) -> bool {
-    identity.prepared_version().has(Feature::SlotMoves)
 }
 
 /// Downloads another node's storage snapshot into one folder. The folder's contents are deleted
@@ -131,20 +123,13 @@ impl Fetcher<'_> {
         position: Option<Position>,
     ) -> Result<(Stream, bool), String> {
         let selection = match self.identity.role {
-            Role::Witness => Bytes::from_static(MEMBERSHIP_ONLY),
-            _ if may_gain(self.identity) => Bytes::from_static(WANTED_SLOTS),
-            Role::Full | Role::Reader => Bytes::new(),
-            role @ (Role::Storage | Role::Gateway) => wire::encode(&role.rows(self.identity.share)),
+            Role::Witness => MEMBERSHIP_ONLY,
+            Role::Full | Role::Reader | Role::Storage | Role::Gateway => WANTED_SLOTS,
         };
-        let open = async |service, body| {
-            let route = Route { node, class: Class::Bulk, service };
-            self.network.open(route, body, OPEN_TIMEOUT).await.map_err(|error| error.to_string())
-        };
-        if !self.identity.cluster_version.has(Feature::ResumableSnapshots) {
-            return Ok((open(ServiceId::Snapshot, selection).await?, false));
-        }
+        let route = Route { node, class: Class::Bulk, service: ServiceId::ResumableSnapshot };
         let request = wire::encode(&Request { selection: selection.to_vec(), position });
-        let mut stream = open(ServiceId::ResumableSnapshot, request).await?;
+        let opened = self.network.open(route, request, OPEN_TIMEOUT).await;
+        let mut stream = opened.map_err(|error| error.to_string())?;
         let first = stream.receiver.next().await.map_err(|ended| ended.reason)?;
         Ok((stream, wire::decode(&first.unwrap_or_default())?))
     }
@@ -159,10 +144,8 @@ impl Fetcher<'_> {
             self.on_disk(move || platform.remove(folder)).await?;
         }
         let engine = self.open().await?;
-        if self.identity.cluster_version.has(Feature::Pages) {
-            let engine = engine.clone();
-            self.on_disk(move || engine.enable_pages()).await?;
-        }
+        let paged = engine.clone();
+        self.on_disk(move || paged.enable_pages()).await?;
         let received = loop {
             let chunk = match stream.receiver.next().await {
                 Ok(Some(chunk)) => chunk,

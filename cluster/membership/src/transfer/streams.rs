@@ -52,7 +52,7 @@ use journal::following::Announcement;
 use protocol::journal::Position;
 use protocol::row_filter::RowFilter;
 use protocol::slots::SlotSet;
-use protocol::{Feature, JournalId, ServiceId};
+use protocol::{JournalId, ServiceId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use transport::{Class, Route};
@@ -67,8 +67,7 @@ use crate::member::{Context, MemberConfig};
 /// Raft learner. A node that stores all rows has nothing to filter, and its log lets the cluster
 /// recover from the loss of all voters. A region that may have no voter also keeps one log.
 pub fn follows_by_stream(membership: &Membership, node: u32) -> bool {
-    membership.version().has(Feature::JournalStreams)
-        && membership.get(node).is_some_and(|record| record.wanted_slots() != SlotSet::ALL)
+    membership.get(node).is_some_and(|record| record.wanted_slots() != SlotSet::ALL)
         && membership.nodes().len() > membership.settings().journal_replicas as usize
         && !regions::keeps_log_for_region(membership, node)
 }

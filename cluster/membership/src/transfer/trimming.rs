@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::journal::{BoxFuture, JournalSink, Position};
-use protocol::{Feature, JournalId, ServiceId, Timestamp};
+use protocol::{JournalId, ServiceId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::repair::Repair;
 use storage::{Applied, EngineError, MaintenanceEvents};
@@ -51,7 +51,7 @@ struct DurablePositions {
 #[derive(Clone, Default)]
 struct Report {
     durable: Positions,
-    /// The node's readers need the entries after these positions. Only from cluster version 3 on.
+    /// The node's readers need the entries after these positions.
     retained: Positions,
 }
 
@@ -123,18 +123,13 @@ impl Trimmer {
     }
 
     /// For each journal, the position up to which it must be trimmed so that all journals together
-    /// fit their size limit. Empty on a single node and before cluster version 2, where no limit
-    /// applies.
+    /// fit their size limit. Empty on a single node, where no limit applies.
     fn at_limit(&self) -> Positions {
-        // Apply the size limit only from cluster version 2 on. An older binary cannot recover if
-        // the entries that it needs are trimmed.
-        let may_limit = self.context.membership.is_multi_node()
-            && self.context.membership.version().has(Feature::JournalSizeLimit);
-        let Context { storage, hooks, .. } = &*self.context;
+        let Context { storage, hooks, membership, .. } = &*self.context;
         let found = Repair::of(storage).is_some_and(|it| it.damage().is_some());
         let needs_donor =
             hooks.has_bad_block(found) && hooks.mutation() != Some(Mutation::TrimPastDonor);
-        if !may_limit || needs_donor && !self.is_low_on_space() {
+        if !membership.is_multi_node() || needs_donor && !self.is_low_on_space() {
             return Positions::new();
         }
         let limit = retention::limit_bytes(self.retention_bytes, storage.approximate_bytes());
@@ -154,10 +149,7 @@ impl Trimmer {
 
     /// What this node's readers need of the journals.
     fn retained(&self) -> Positions {
-        let Context { membership, journals, .. } = &*self.context;
-        if !membership.version().has(Feature::JournalStreams) {
-            return Positions::new();
-        }
+        let journals = &self.context.journals;
         // While the node starts, its readers may not have said yet what they need.
         let needed = |journal: JournalId| match self.changes.is_enabled() {
             true => Some((journal, journals.retained_after(journal)?)),
@@ -209,9 +201,7 @@ impl Trimmer {
         let reported: Vec<JournalId> = report.durable.keys().copied().collect();
         self.reports.lock().insert(node, report);
         let own = u64::from(membership.node_id());
-        let may_gain = membership.version().has(Feature::SlotMoves);
-        let has_followers = membership.version().has(Feature::JournalStreams)
-            && hooks.mutation() != Some(Mutation::TrimIgnoresFollowers);
+        let has_followers = hooks.mutation() != Some(Mutation::TrimIgnoresFollowers);
         let peers = if has_followers { membership.peers() } else { Vec::new() };
         for journal in reported {
             let Ok(status) = journals.status(journal) else { continue };
@@ -233,12 +223,12 @@ impl Trimmer {
             // An entry that is lost is treated like one beyond the size limit.
             let (own, abandoned) = (progress(own), journals.abandoned(journal));
             if let Some(record) = own.record.as_ref().filter(|_| abandoned.is_some()) {
-                let copyable = retention::copyable_position(record, &own, &others, may_gain);
+                let copyable = retention::copyable_position(record, &own, &others);
                 let journals = journals.clone();
                 self.runtime.spawn(async move { journals.skip_abandoned(journal, copyable).await });
             }
             let at_limit = limit(&limits.size).max(abandoned.unwrap_or_default());
-            let position = retention::trim_position(&own, &others, at_limit, may_gain);
+            let position = retention::trim_position(&own, &others, at_limit);
             if position > Position::default() {
                 hooks.observe(Event::Trimmed { journal, position });
                 journals.trim(journal, position);

@@ -9,8 +9,8 @@
 //! | standbys whose checkpoints claim the same rows have the same writes | always |
 //! | no node, even one that lags, reports a divergence | while the source has not been replaced |
 //!
-//! At cluster version 3 a rollback may also be *torn*: it shortens one journal and keeps the later
-//! commits of the others.
+//! If positions have heads, a rollback may also be *torn*: it shortens one journal and keeps the
+//! later commits of the others.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use archive::stream::{CommitStream, JournalHeads, JournalReader, StreamPosition}
 use protocol::journal::{JournalEntry, Position};
 use protocol::key::{FIRST_USER_TABLE, LOCK_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
+use protocol::{JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -119,7 +119,7 @@ struct Consumer {
 impl Consumer {
     /// Creates a standby or archive that starts with a copy of the rows of `source`. The last
     /// simulation step on `source` must have been a commit.
-    fn seed(is_standby: bool, source: &Directory, version: ClusterVersion) -> Consumer {
+    fn seed(is_standby: bool, source: &Directory, has_heads: bool) -> Consumer {
         let (watermark, ends) = (source.watermark, source.journals.iter());
         let ends = ends.map(|entries| Position(entries.len() as u64));
         let mut position = StreamPosition {
@@ -128,7 +128,7 @@ impl Consumer {
             last_commit: Some((TransactionId(Uuid::from_u128(watermark.0.into())), watermark)),
             heads: JournalHeads::default(),
         };
-        if version >= ClusterVersion::V3 {
+        if has_heads {
             position = with_heads(position, source).expect("the position is the source's own");
         }
         let at = Checkpoint::of_snapshot(TimelineId::default(), position);
@@ -163,7 +163,7 @@ impl Consumer {
 /// clock.
 struct Run {
     random: StdRng,
-    version: ClusterVersion,
+    has_heads: bool,
     source: Directory,
     /// The data directory of a node of the source cluster that lags behind. It is an earlier state
     /// of `source`.
@@ -176,15 +176,15 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, version: ClusterVersion) -> Run {
+    fn new(seed: u64, has_heads: bool) -> Run {
         let mut random = StdRng::seed_from_u64(seed);
         let journals = vec![Vec::new(); random.random_range(1..=3)];
         let mut source = Directory { journals, watermark: Timestamp::ZERO };
         source.commit(0, Timestamp(STEPS), LOCK_TABLE);
         let consumers =
-            [false, true, true].map(|is_standby| Consumer::seed(is_standby, &source, version));
+            [false, true, true].map(|is_standby| Consumer::seed(is_standby, &source, has_heads));
         let (lagging, copies) = (source.clone(), Vec::new());
-        Run { random, version, source, lagging, copies, consumers, clock: 1, divergences: 0 }
+        Run { random, has_heads, source, lagging, copies, consumers, clock: 1, divergences: 0 }
     }
 
     fn replace_source(&mut self, journal: usize) {
@@ -193,7 +193,7 @@ impl Run {
         match self.random.random_range(0..12) {
             0 => self.source = empty,
             1..4 => self.source = self.copies.choose(&mut self.random).unwrap_or(&empty).clone(),
-            4..8 if self.version >= ClusterVersion::V3 => {
+            4..8 if self.has_heads => {
                 let entries = &mut self.source.journals[journal];
                 entries.truncate(entries.len().saturating_sub(self.random.random_range(1..8)));
             }
@@ -226,7 +226,7 @@ impl Run {
             Verdict::Diverged if consumer.may_have_diverged => {
                 self.divergences += 1;
                 source.commit(journal, now, LOCK_TABLE);
-                *consumer = Consumer::seed(consumer.is_standby, source, self.version);
+                *consumer = Consumer::seed(consumer.is_standby, source, self.has_heads);
             }
             Verdict::Diverged => return Err("a false alarm".to_owned()),
         }
@@ -240,8 +240,8 @@ impl Run {
 
 /// Runs one random simulation. Returns how many times a standby or archive was reported to have
 /// diverged from the source cluster.
-fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, String> {
-    let mut run = Run::new(seed, version);
+fn simulate(seed: u64, has_heads: bool, judge: Judge) -> Result<usize, String> {
+    let mut run = Run::new(seed, has_heads);
     let commit_weight = [1, 3, 10][run.random.random_range(0..3)];
     for step in 1..STEPS {
         run.clock += 1;
@@ -270,9 +270,9 @@ fn simulate(seed: u64, version: ClusterVersion, judge: Judge) -> Result<usize, S
 
 #[test]
 fn diverged_standby_or_archive_cannot_resume_streaming_after_source_rollback() {
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
+    for has_heads in [false, true] {
         let run = |seed| {
-            simulate(seed, version, judge).unwrap_or_else(|violation| {
+            simulate(seed, has_heads, judge).unwrap_or_else(|violation| {
                 panic!(
                     "{violation}; replay with SEED={seed} cargo test -p replication after_source_rollback"
                 )
@@ -298,16 +298,16 @@ fn simulation_catches_deliberate_bugs_in_the_divergence_check() {
         let heads = JournalHeads::default();
         judge(&StreamPosition { heads, ..position.clone() }, snapshot, journals, applied)
     };
-    for (name, version, mutant) in [
-        ("only positions", ClusterVersion::V2, only_positions),
-        ("only positions", ClusterVersion::V3, only_positions),
-        ("no positions", ClusterVersion::V2, no_positions),
-        ("no positions", ClusterVersion::V3, no_positions),
-        ("trusts the clock", ClusterVersion::V2, trusts_the_clock),
-        ("no heads", ClusterVersion::V3, no_heads),
+    for (name, has_heads, mutant) in [
+        ("only positions", false, only_positions),
+        ("only positions", true, only_positions),
+        ("no positions", false, no_positions),
+        ("no positions", true, no_positions),
+        ("trusts the clock", false, trusts_the_clock),
+        ("no heads", true, no_heads),
     ] {
-        let is_caught = (0..300).any(|seed| simulate(seed, version, mutant).is_err());
-        assert!(is_caught, "{name} survived at version {version}");
+        let is_caught = (0..300).any(|seed| simulate(seed, has_heads, mutant).is_err());
+        assert!(is_caught, "{name} survived (heads: {has_heads})");
     }
 }
 
@@ -317,8 +317,7 @@ fn simulation_catches_deliberate_bugs_in_the_divergence_check() {
 fn standby_diverges_if_the_primary_loses_a_commit_from_one_journal() {
     let mut original = Directory { journals: vec![Vec::new(); 2], watermark: Timestamp::ZERO };
     original.commit(0, Timestamp(1), LOCK_TABLE);
-    let [mut ahead, mut behind] =
-        [(); 2].map(|()| Consumer::seed(true, &original, ClusterVersion::V3));
+    let [mut ahead, mut behind] = [(); 2].map(|()| Consumer::seed(true, &original, true));
     original.commit(0, Timestamp(2), TableId(FIRST_USER_TABLE));
     original.commit(1, Timestamp(3), TableId(FIRST_USER_TABLE));
     ahead.pull(&original, BATCH_BYTES).unwrap();

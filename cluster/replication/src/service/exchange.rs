@@ -207,7 +207,6 @@ impl Replication {
     /// standbys. Does nothing if the cluster already has such state.
     pub(super) async fn become_global(&self) -> Result<()> {
         if !self.is_global() {
-            wire::check_versions(self.active_version(), ClusterVersion::LATEST)?;
             let create = |record: Option<&Record>, start: &archive::stream::StreamPosition| {
                 Ok(record.is_none().then(|| self.lone_record(start.clone())))
             };

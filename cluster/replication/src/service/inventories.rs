@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use membership::NodeState;
-use protocol::Feature;
 
 use super::Replication;
 use crate::directory::Directory;
@@ -79,7 +78,7 @@ pub(super) fn of_nodes(service: &Replication) -> Nodes {
 /// The primary's directory with its current inventory; `None` if that has not changed.
 pub(super) fn recorded(service: &Replication, record: &Record) -> Option<Directory> {
     let Nodes { running, mut down, unknown, undescribed } = of_nodes(service);
-    if !unknown.is_empty() || !service.active_version().has(Feature::Inventories) {
+    if !unknown.is_empty() {
         return None;
     }
     // A node without a known inventory may lack any inherited item.

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 
-use protocol::Feature;
 use uuid::Uuid;
 
 use super::Replication;
@@ -95,9 +94,6 @@ pub(super) async fn announce(
     cluster: Uuid,
     addresses: &[String],
 ) -> Result<()> {
-    if !service.active_version().has(Feature::StandbyRemoval) {
-        return Err(Error::refused("this needs cluster version 3"));
-    }
     let request = Request::Removal { header: service.header(cluster) };
     service.link(cluster).call(&service.config.transport, addresses, &request).await
 }

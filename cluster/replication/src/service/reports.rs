@@ -42,8 +42,7 @@ struct Presence {
 }
 
 /// A node's replication report to the other nodes of its cluster. It is sent as JSON, so that
-/// fields can be added. A node of an older release has no RPC service for these reports, and
-/// ignores them.
+/// fields can be added.
 #[derive(Serialize, Deserialize)]
 struct Report {
     presence: Presence,
@@ -244,8 +243,7 @@ impl Replication {
             let is_own = record.node == membership.node_id();
             let report = memory.local_peers.reports.get(&record.node);
             let presence = if is_own { Some(&own) } else { report.map(|(presence, _)| presence) };
-            // Count a node from which there is no report as up, because nodes of release 0.1.0 send
-            // no reports.
+            // A reachable node counts as up until its first report arrives.
             let is_up = record.state == NodeState::Member
                 && membership.is_reachable(record.node)
                 && report.is_none_or(|(_, at)| now < *at + NODE_TIMEOUT);

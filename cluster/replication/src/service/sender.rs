@@ -181,9 +181,8 @@ impl Replication {
             self.check_header(header)?;
             wire::check_versions(self.active_version(), header.supported_version)?;
             self.store.reach(self.now()).await?;
-            // Add the timestamp of each journal's last commit to the standby's position. A position
-            // from before cluster version 3 lacks these timestamps.
-            if self.store.lacks_heads(&cursor.1.end().position) {
+            // A standby's stored position may lack the timestamp of each journal's last commit.
+            if cursor.1.end().position.heads.is_empty() {
                 let end = cursor.1.end().clone();
                 let position = self.store.with_heads(end.position.clone()).await?;
                 cursor = open(Checkpoint { position, ..end });

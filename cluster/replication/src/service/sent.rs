@@ -35,7 +35,6 @@ pub(super) const UNPROVEN: &str = "the timelines may have diverged: the primary 
 const RECORD_TRIES: usize = 300;
 const RECORD_PAUSE: Duration = Duration::from_secs(1);
 
-/// Earlier releases never read this row.
 fn key(standby: Uuid) -> Bytes {
     [&prefix(REPLICATION_TABLE, PRIMARY_INDEX)[..], b"sent/", standby.as_bytes()].concat().into()
 }

@@ -6,8 +6,8 @@ use change_feed::lineage::Lineage;
 use change_feed::record::{CommitPosition, FeedPosition, History, Invalidation, Slot};
 use change_feed::standby::{SEED_BACK_NANOS, SentSlots, StandbySlots};
 use change_feed::sweep::SlotLimits;
+use protocol::Timestamp;
 use protocol::storage::{ReadStorage, SnapshotPin};
-use protocol::{Feature, Timestamp};
 
 use super::Replication;
 use crate::batch::Changes;
@@ -19,10 +19,6 @@ use crate::store;
 use crate::timeline::Checkpoint;
 
 impl Replication {
-    fn carries_slots(&self) -> bool {
-        self.store.version.has(Feature::SlotsOnStandbys)
-    }
-
     pub fn set_slot_limits(&self, limits: SlotLimits) {
         self.memory.lock().slot_limits = limits;
     }
@@ -36,16 +32,13 @@ impl Replication {
 
     /// The timestamp up to which all standbys that follow this primary have stored its commits.
     pub fn replicated_up_to(&self) -> Option<Timestamp> {
-        let record = self.record().filter(|_| self.carries_slots())?;
+        let record = self.record()?;
         self.memory.lock().peers.replicated_up_to(&record)
     }
 
     /// The slots to send with the commits up to `end`. They are read no earlier, so a standby knows
     /// of a slot before it applies a transaction that the slot needs.
     pub(super) async fn slots_to_send(&self, end: Timestamp) -> Result<SentSlots> {
-        if !self.carries_slots() {
-            return Ok(SentSlots::default());
-        }
         self.store.reach(end).await?;
         let storage = &*self.store.source.storage;
         let tau = storage.watermark();
@@ -68,8 +61,7 @@ impl Replication {
             is_valid && !slot.is_temporary && earliest < watermark && watermark < present.watermark
         });
         let oldest = slots.into_iter().min_by_key(|slot| slot.position.watermark);
-        let CommitPosition { watermark, journals, .. } =
-            oldest.filter(|_| self.carries_slots())?.position;
+        let CommitPosition { watermark, journals, .. } = oldest?.position;
         let pin = source.rows.pin_past_snapshot(watermark);
         // This node may have joined after the slot's position, and lack its row versions or entries.
         store::read(&*source.storage, watermark).ok()?;
@@ -89,9 +81,6 @@ impl Replication {
         state: &State,
         from: &Checkpoint,
     ) -> Result<()> {
-        if !self.carries_slots() {
-            return Ok(());
-        }
         let StreamPosition { watermark, positions, .. } = self.store.source.position();
         let stored = self.stored_slots(watermark)?;
         let Some(offset) = state.feed_offset(from.timeline) else {
@@ -107,20 +96,13 @@ impl Replication {
     /// The changes that drop all slots when seeding begins, which leaves out transactions.
     pub(super) fn slot_deletions(&self, tau: Timestamp) -> Result<Changes> {
         let mut changes = Changes::default();
-        if self.carries_slots() {
-            changes.extend(self.stored_slots(tau)?.writes_to(&StandbySlots::default()))?;
-        }
+        changes.extend(self.stored_slots(tau)?.writes_to(&StandbySlots::default()))?;
         Ok(changes)
     }
 
     /// Adds to the report of a switchover or failover the slots that cannot be read after it. `lineage`
     /// includes the new term, if that begins with a failover.
     pub(super) fn name_lost_slots(&self, report: &mut Report, lineage: &Lineage) {
-        if !self.carries_slots() {
-            report.message +=
-                "; below cluster version 6, no replication slot moves to a new primary";
-            return;
-        }
         let slots = match self.stored_slots(self.store.source.storage.watermark()) {
             Ok(stored) => stored.slots,
             Err(error) => {

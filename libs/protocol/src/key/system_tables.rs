@@ -41,11 +41,9 @@ system_tables! {
     /// Whether the cluster is a primary or a standby, and how far a standby has applied the
     /// primary's commits.
     REPLICATION_TABLE = 11;
-    /// The log of DDL statements and role changes. It is archived and replicated, and exists from
-    /// cluster version 3.
+    /// The log of DDL statements and role changes. It is archived and replicated.
     DEFINITION_EVENT_TABLE = 12;
-    /// The log of events that concern this cluster's nodes and journals. It exists from cluster
-    /// version 3.
+    /// The log of events that concern this cluster's nodes and journals.
     CLUSTER_EVENT_TABLE = 13;
     /// Holds the writes of large transactions, from staging until they have been copied to their
     /// target tables.
@@ -53,10 +51,10 @@ system_tables! {
     /// The key space for range tombstones; see [`range_deletion_key`](super::range_deletion_key).
     /// No rows are ever stored in this table.
     RANGE_DELETION_TABLE = 21;
-    /// Logical replication slots, from cluster version 3. A row starts with a big-endian timestamp,
-    /// which storage keeps readable.
+    /// Logical replication slots. A row starts with a big-endian timestamp, which storage keeps
+    /// readable.
     SLOT_TABLE = 22;
-    /// The position of each subscription. It exists from cluster version 3.
+    /// The position of each subscription.
     SUBSCRIPTION_TABLE = 24;
     /// The cluster's access rules and revocations. It is archived and replicated.
     ACCESS_TABLE = 25;
@@ -73,16 +71,15 @@ pub enum SystemIndex {
     /// records are separate from the outcome table's primary index, in which storage itself lists
     /// the commits.
     OutcomeRecords = index_of(OUTCOME_TABLE, 2),
-    /// Stores, for each table, the counter that allocates its index numbers. Nodes of the first
-    /// release never read these counters.
+    /// Stores, for each table, the counter that allocates its index numbers.
     IndexIdCounters = index_of(SEQUENCE_TABLE, 100),
-    /// The counters of the ids that are reused, from cluster version 6.
+    /// The counters of the ids that are reused.
     IdCounters = index_of(SEQUENCE_TABLE, 101),
     /// A version stamp for each relation's statistics.
     StatisticsStamps = index_of(STATISTICS_TABLE, 2),
     /// The cluster-wide settings. Their row sorts after the node rows.
     ClusterSettings = index_of(NODE_TABLE, 2),
-    /// The leases of table locks, per database. Nodes of the first release never read this index.
+    /// The leases of table locks, per database.
     TableLockLeases = index_of(LOCK_TABLE, 100),
     /// The lock log, which records the locks that recently committed transactions held. A commit
     /// writes its record under the bare prefix of this index. Storage completes the key by

@@ -50,11 +50,10 @@ impl Network {
         let handshaking =
             handshake::handshake_as_dialer(config, Box::new(stream), 0, Class::Control);
         match timeout(config.handshake_timeout, handshaking).await {
-            // A timeout also counts as success: a node of release 0.1 accepts connections while it
-            // waits to join, but does not answer the handshake.
-            Ok(Err(DialError::Rejected { code: RejectCode::NoCluster, .. })) | Err(_) => Ok(()),
+            Ok(Err(DialError::Rejected { code: RejectCode::NoCluster, .. })) => Ok(()),
             Ok(Ok(_) | Err(DialError::Rejected { .. })) => Err(CallBackError::OtherNode),
             Ok(Err(failure)) => Err(CallBackError::NoAnswer(failure.to_string())),
+            Err(_) => Err(CallBackError::NoAnswer("the handshake timed out".to_owned())),
         }
     }
 }

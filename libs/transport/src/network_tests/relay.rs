@@ -62,7 +62,7 @@ async fn three_nodes() -> (Vec<(Network, Arc<Echo>)>, watch::Sender<Fault>) {
             ..config(node, Security::Tls(authority.store(node).0))
         };
         let (network, echo) = start(config).await;
-        network.relay_when(|| true);
+        network.set_relaying(true);
         nodes.push((network, echo));
     }
     set_addresses(&[(1, &nodes[0].0), (2, &nodes[1].0), (3, &nodes[2].0)]);

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::Member;
-use membership::table::record::NodeRecord;
 use parking_lot::Mutex;
-use protocol::{ClusterVersion, Feature, Timestamp};
+use protocol::Timestamp;
 use query_processor::Shortcut;
 use query_processor::services::node::PACED_BYTES_MIN;
 use tokio::sync::Notify;
@@ -124,12 +123,12 @@ impl Pacer {
         let mut peers = membership.nodes();
         peers.retain(|one| {
             one.node != membership.node_id()
-                && sets_pace(one, membership.version().get())
+                && one.state.is_established()
                 && membership.is_reachable(one.node)
         });
         let round_trip = |node: u32| self.member.network().round_trip(node.into());
         let peers = peers.iter().map(|one| {
-            let watermark = heartbeats.last_response(one.node).and_then(|it| it.watermark());
+            let watermark = heartbeats.last_response(one.node).map(|it| it.watermark());
             (one.node, round_trip(one.node).unwrap_or_default(), watermark)
         });
         let peers: Vec<_> = peers.collect();
@@ -154,12 +153,6 @@ impl Pacer {
     }
 }
 
-/// Whether loads wait for this node. In earlier releases, only a node that serves SQL answers probes. Any other
-/// would confirm a load once a second, and so look slow.
-fn sets_pace(node: &NodeRecord, version: ClusterVersion) -> bool {
-    node.state.is_established() && (node.role.serves_sql() || version.has(Feature::LagReports))
-}
-
 impl Admitted {
     pub fn committed_at(mut self, tau_commit: Timestamp) {
         self.tau_commit = Some(tau_commit);
@@ -178,28 +171,6 @@ impl Drop for Admitted {
         let Some(tau) = mark else { return };
         for node in peers {
             runtime::spawn(pacer.clone().await_confirmation(node, tau));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use membership::table::record::{NodeState, Role};
-
-    use super::*;
-
-    #[test]
-    fn node_without_sql_sets_the_pace_only_once_all_nodes_answer_probes() {
-        let paces = |role, state| {
-            let node = NodeRecord { role, state, ..NodeRecord::default() };
-            [ClusterVersion::V5, ClusterVersion::V6].map(|version| sets_pace(&node, version))
-        };
-        for role in [Role::Witness, Role::Storage] {
-            assert_eq!(paces(role, NodeState::Member), [false, true]);
-        }
-        for role in [Role::Full, Role::Reader, Role::Gateway] {
-            assert_eq!(paces(role, NodeState::Member), [true, true]);
-            assert_eq!(paces(role, NodeState::Joining), [false, false]);
         }
     }
 }

@@ -168,13 +168,13 @@ async fn restore_handles_schema_changes_that_were_in_progress() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backup_works_before_an_upgrade_is_finalized() {
+async fn backup_of_old_data_works_before_an_upgrade_is_finalized() {
     let store = Store::directory();
     let source = golden::open("format-4-objects", options());
     succeeded(store.run(&source, &["cluster", "set"]));
     archived(&source).await;
     succeeded(quorate(&source, &["backup", "verify"]));
-    assert_eq!(forming::status(&source)["cluster_version"]["active"], 1);
+    assert_eq!(forming::status(&source)["cluster_version"]["active"], 6);
     drop(source);
     let skipped = store.fork(&["restore"], options());
     let next = "create table later (); select nextval('shop.invoices')";

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::server::program;
 use tests::upgrades::{
-    Detached, LATEST_VERSION, ReconnectingLoad, broken_binary, new_binary, old_binary, process_of,
-    runs, script,
+    Detached, LATEST_FORMAT, LATEST_VERSION, ReconnectingLoad, broken_binary, new_binary,
+    old_binary, process_of, runs, script,
 };
 use tests::{Options, Server, bank, forming};
 
@@ -199,7 +199,8 @@ fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
     let read =
         || serde_json::from_slice::<Value>(&std::fs::read(&path).expect("there")).expect("JSON");
     let mut marker = read();
-    (marker["format"], marker["cluster_version"]) = (3.into(), 1.into());
+    (marker["format"], marker["cluster_version"]) =
+        ((LATEST_FORMAT - 1).into(), (LATEST_VERSION - 1).into());
     std::fs::write(&path, marker.to_string()).expect("writable");
     node.restart();
     let cluster = Cluster::of(vec![node]);
@@ -225,7 +226,7 @@ fn rollout_raises_the_cluster_version_only_if_its_policy_sets_finalize() {
         (&report["clusters"][0]["held"], &read()["hold_version"]),
         (&json!(true), &json!(true))
     );
-    assert_eq!(read()["format"], 3);
+    assert_eq!(read()["format"], LATEST_FORMAT - 1);
     Policy::write(&folder, &format!("finalize = true\n{}", text("0s", "1min"))).run(&new, &[], 0);
     assert_eq!(read()["cluster_version"], LATEST_VERSION);
 }
@@ -254,12 +255,16 @@ fn rollout_refuses_a_bad_policy_cluster_or_binary_before_any_change() {
         policy(&rest).assert_fails(&other, code, cause);
     }
     let policy = policy(&format!("nodes = [{own}]"));
-    let first_release = "[ \"$1\" = --version ] || exit 2; echo quorate 0.1.0";
+    let release = json!({"Ok": {"release": {
+        "version": "0.6.0", "oldest_cluster_version": 1, "latest_cluster_version": 6, "newest_format": 9
+    }}});
+    let older = format!("[ \"$1\" = --version ] && echo quorate 0.6.0 || echo '{release}'");
     for (binary, cause) in [
         (folder.path().join("missing"), "could not read"),
         (policy.0.clone(), "is not a usable quorate binary"),
         (script(folder.path().join("stranger"), "echo psql 16"), "--version printed \"psql 16\""),
-        (script(folder.path().join("older"), first_release), "but the cluster is at 6"),
+        (script(folder.path().join("older"), &older), "versions 1 to 6, but the cluster is at"),
+        (script(folder.path().join("mute"), "echo quorate 0.7.0"), "does not describe itself"),
     ] {
         assert_eq!(policy.assert_fails(&binary, 1, cause)["outcome"], "refused");
     }

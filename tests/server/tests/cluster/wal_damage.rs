@@ -165,33 +165,6 @@ async fn survivor_with_a_hole_refuses_a_quorum_recovery_and_goes_on_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_at_cluster_version_5_restarts_to_repair_what_a_scrub_has_found() {
-    let mut servers = forming::nodes(3, &Options::adjudicators(1));
-    servers.iter_mut().for_each(Server::kill);
-    for server in &mut servers {
-        let path = server.data_directory().join("quorate.json");
-        let text = std::fs::read(&path).expect("readable");
-        let mut identity: serde_json::Value = serde_json::from_slice(&text).expect("valid");
-        (identity["format"], identity["cluster_version"]) = (8.into(), 5.into());
-        identity["hold_version"] = true.into();
-        std::fs::write(path, identity.to_string()).expect("written");
-        server.spawn();
-    }
-    insert(&servers[0], 0).await;
-    rows(&connect(&servers[0]).await, SLOT).await;
-    insert_notes(&servers[0], 0..5).await;
-    let damaged = &servers[2];
-    assert_eq!(rows(&connect_soon(damaged).await, COUNT).await, ["5"]);
-    assert_eq!(forming::status(damaged)["cluster_version"]["active"], 5);
-    assert!(wal::flip(damaged, &note(2)));
-    assert_eq!(run(&damaged.data_directory(), &["check"]).code, Some(8));
-    let has_restarted = || damaged.log().contains("is repaired from the other nodes").then_some(());
-    assert!(poll(LIMIT, has_restarted).is_some(), "{}", damaged.log());
-    assert_eq!(rows(&connect_soon(damaged).await, CHANGES).await, ["5"]);
-    assert_intact(damaged);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn backup_goes_on_after_a_gap_if_an_unarchived_entry_is_lost() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let (archive, away) = (home.path().join("archive"), home.path().join("away"));

@@ -199,7 +199,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
     if setup.plan.seed % 4 >= 2 {
         // In half of the simulations, do not let nodes relay messages through other nodes. Relaying
         // hides partial network partitions, and the protocol must survive such partitions too.
-        network.relay_when(|| false);
+        network.set_relaying(false);
     }
     let platform: Arc<dyn Platform> = setup.clone();
     if let Some(admission) = admission {

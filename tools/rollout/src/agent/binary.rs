@@ -14,8 +14,6 @@ use crate::{command, files};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const COPY_PREFIX: &str = "binary-";
-/// clap's exit code for an unknown subcommand.
-const EXIT_USAGE: i32 = 2;
 
 /// A cache of SHA-256 hashes, keyed by file fingerprint.
 #[derive(Default)]
@@ -108,25 +106,17 @@ pub async fn describe(path: &Path) -> Result<Release, String> {
     let arguments = |argument: &str| [program.to_owned(), argument.to_owned()];
     let banner = command::succeed(&arguments("--version"), b"", PROBE_TIMEOUT).await;
     let banner = String::from_utf8_lossy(&banner.map_err(unusable)?).into_owned();
-    let Some(version) = banner.trim().strip_prefix("quorate ") else {
+    if !banner.trim().starts_with("quorate ") {
         return Err(unusable(format!(
             "--version printed \"{:.60}\"",
             banner.trim().escape_debug().to_string()
         )));
-    };
+    }
     let request = serde_json::to_vec(&Request::Describe).expect("plain data");
     let output =
         command::run(&arguments(SUBCOMMAND), &request, PROBE_TIMEOUT).await.map_err(unusable)?;
     match serde_json::from_slice::<Result<Response, String>>(&output.stdout) {
         Ok(Ok(Response::Release(release))) => Ok(release),
-        // A usage error means that the binary has no `rollout-agent` command, which is true only of
-        // the first release.
-        _ if output.status.code() == Some(EXIT_USAGE) => Ok(Release {
-            version: version.to_owned(),
-            oldest_cluster_version: 1,
-            latest_cluster_version: 1,
-            newest_format: 4,
-        }),
         _ => Err(unusable(format!("it does not describe itself ({})", output.summary))),
     }
 }

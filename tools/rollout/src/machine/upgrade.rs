@@ -211,8 +211,7 @@ impl Upgrade {
     }
 
     fn hold(&self, node: &Observation) -> Option<Step> {
-        let can_hold = node.status.as_ref()?.cluster_version.is_some();
-        (can_hold && self.progress.hold == Hold::Needed)
+        (self.progress.hold == Hold::Needed)
             .then(|| self.act(node.identity.node_id, Operation::Hold))
     }
 

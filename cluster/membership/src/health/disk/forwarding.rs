@@ -48,8 +48,6 @@ pub(crate) async fn forward(
         _ => return None,
     };
     for peer in membership.nodes() {
-        // Skip peers whose disk is full, stalled or slow. Also skip peers that report no disk
-        // state: they run an older release, which cannot accept forwarded commands either.
         if heartbeats.disk_health(peer.node).is_none_or(DiskHealth::is_sick) {
             continue;
         }

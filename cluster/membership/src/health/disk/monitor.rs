@@ -151,8 +151,8 @@ impl DiskMonitor {
         // other nodes have too little work for a fair comparison.
         let peers = membership.nodes().into_iter();
         let peers = peers.filter(|one| one.node != membership.node_id() && one.role.keeps_rows());
-        let waits = peers.filter_map(|one| heartbeats.last_response(one.node)?.progress);
-        let waits = waits.map(|progress| progress.disk.longest_wait).collect();
+        let waits = peers.filter_map(|one| heartbeats.last_response(one.node));
+        let waits = waits.map(|response| response.progress.disk.longest_wait).collect();
         let detector = &mut self.detector.lock().0;
         detector.compare(waits);
         heartbeats.set_disk(detector.report());
@@ -160,12 +160,12 @@ impl DiskMonitor {
 
     /// Ranks `node` as a successor to this node, which must step down as leader because its disk is
     /// unhealthy. The lowest rank is preferred. Returns `None` unless `node` is a responsive peer
-    /// with a better disk. Peers on an older release report no disk state and count as healthy.
+    /// with a better disk.
     fn rank(&self, node: u64) -> Option<(bool, bool, bool)> {
         let Context { membership, heartbeats, .. } = &*self.context;
         let node = u32::try_from(node).ok().filter(|node| *node != membership.node_id())?;
         let (record, own) = (membership.get(node)?, membership.get(membership.node_id())?);
-        let disk = heartbeats.last_response(node)?.progress.map(|one| one.disk).unwrap_or_default();
+        let disk = heartbeats.last_response(node)?.progress.disk;
         let should_lead = record.role.keeps_rows() && record.state == NodeState::Member;
         let is_remote = record.locality.region != own.locality.region;
         let is_better = self.detector.lock().0.is_worse_than(&disk);

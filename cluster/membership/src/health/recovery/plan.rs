@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::recovery::{Extent, LogSummary, Takeover};
 use protocol::journal::Position;
 use protocol::slots::SlotSet;
-use protocol::{ClusterVersion, Feature, JournalId, Timestamp};
+use protocol::{JournalId, Timestamp};
 use serde::{Deserialize, Serialize};
 use storage::Storage;
 
@@ -37,7 +37,7 @@ pub struct Survey {
     pub watermark: Timestamp,
     /// A summary of each journal's log, indexed by journal.
     pub logs: Vec<LogSummary>,
-    /// Indexed by journal. Empty below cluster version 3.
+    /// Indexed by journal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<AppliedEntries>,
 }
@@ -47,24 +47,19 @@ pub struct Survey {
 pub struct AppliedEntries {
     /// The last entry that was applied whole.
     pub position: Position,
-    /// `None` below cluster version 5, unless the survivor has followed a journal by stream.
+    /// `None` if storage has not recorded the journals' last commits.
     pub last_commit: Option<Timestamp>,
 }
 
 impl AppliedEntries {
     /// The watermark of `storage` and the matching value of [`Survey::applied`].
-    pub fn of(
-        storage: &Storage,
-        journals: u32,
-        version: ClusterVersion,
-    ) -> (Timestamp, Vec<AppliedEntries>) {
+    pub fn of(storage: &Storage, journals: u32) -> (Timestamp, Vec<AppliedEntries>) {
         let (applied, heads) = storage.applied_with_heads();
-        let is_reported = version.has(Feature::JournalHeads) || heads.is_some();
         let entries = (0..journals).map(JournalId).map(|journal| AppliedEntries {
             position: applied.positions.get(&journal).copied().unwrap_or_default(),
             last_commit: heads.as_ref().map(|all| all.get(&journal).copied().unwrap_or_default()),
         });
-        (applied.watermark, entries.filter(|_| is_reported).collect())
+        (applied.watermark, entries.collect())
     }
 
     /// Whether `survey`'s node has applied exactly a prefix of `log`.

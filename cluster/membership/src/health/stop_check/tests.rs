@@ -14,7 +14,7 @@ const WAITING: Option<Answer> = answer(Phase::InService, false, true);
 
 const fn answer(phase: Phase, is_cleared: bool, awaits_shutdown: bool) -> Option<Answer> {
     let intent = Intent { phase, is_asking: false, is_cleared, awaits_shutdown };
-    Some(Answer { intent, disk: None })
+    Some(Answer { intent, disk: DiskHealth::Healthy })
 }
 
 /// The view of node `own`, where nodes 1 to `voters` vote and `answers` begins with node 1.
@@ -36,7 +36,7 @@ fn is_safe(view: &View) -> bool {
 
 #[test]
 fn voter_may_stop_only_if_working_peers_keep_the_quorum() {
-    let disk = |health| Some(Answer::of_disk(Some(health)));
+    let disk = |disk| Some(Answer { intent: Intent::default(), disk });
     let unusable = [disk(DiskHealth::Full), disk(DiskHealth::Stalled)];
     for peer in [None, STOPPING, STARTING, CLEARED].into_iter().chain(unusable) {
         assert!(!is_safe(&view(1, 3, &[WORKING, WORKING, peer, WORKING])), "{peer:?}");
@@ -108,9 +108,10 @@ impl Node {
         let is_asking = mutation != Some(Mutation::NoAnnouncement);
         match self {
             Node::Idle | Node::Refused => WORKING,
-            Node::Polling(_) => {
-                Some(Answer { intent: Intent { is_asking, ..Intent::default() }, disk: None })
-            }
+            Node::Polling(_) => Some(Answer {
+                intent: Intent { is_asking, ..Intent::default() },
+                disk: DiskHealth::Healthy,
+            }),
             Node::Cleared if mutation == Some(Mutation::NoClearance) => WORKING,
             Node::Cleared => CLEARED,
             Node::Stopped => None,

@@ -203,7 +203,6 @@ impl Estimator {
             return self.calibration;
         }
         self.step(&peers, walls);
-        peers.retain(|peer| peer.source != Source::LegacyWall || self.is_near(peer));
         let (own, confirmed) = self.choose_bounds(local, voters, &peers, walls);
         let is_median = confirmed.is_some()
             && self.source == Source::Measured
@@ -296,7 +295,7 @@ impl Estimator {
         if let Some(walls) = walls.filter(|walls| walls.low - self.clock > WALL_STEP) {
             self.clock = walls.low;
         }
-        for peer in peers.iter().filter(|peer| peer.source != Source::LegacyWall) {
+        for peer in peers {
             let reached = peer.clock.low - peer.wall_error;
             if reached - self.clock > PEER_STEP {
                 self.clock = reached;

@@ -72,10 +72,6 @@ pub enum Source {
     /// The node takes its time from its own wall clock, whose error bound comes from the operator
     /// or a time daemon.
     Wall,
-    /// The node runs a binary of cluster version 1, and takes its time from its own wall clock.
-    /// Unlike a `Wall` node, it reports the raw reading of that clock rather than the time that it
-    /// uses for timestamps. The two may differ after the wall clock has jumped.
-    LegacyWall,
 }
 
 /// A node's answer to a clock probe. Each clock value in it is an offset from that node's hardware

@@ -28,7 +28,7 @@ const WAL_BYTES_PER_SECOND_MAX: u64 = 32 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Divide {
-    /// Whenever there are enough nodes. Clusters that began below cluster version 4 have this setting.
+    /// Whenever there are enough nodes. Stored settings without a division mean this.
     #[default]
     Always,
     /// Only while there is a reason.
@@ -82,7 +82,7 @@ impl Reasons {
     }
 }
 
-/// The cluster settings that cluster version 4 adds. The default is the behaviour of version 3.
+/// The cluster settings that decide whether rows are divided, and how many copies they have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Division {
     pub mode: Divide,

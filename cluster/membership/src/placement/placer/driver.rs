@@ -2,13 +2,13 @@
 //!
 //! Every node observes, so a new leader already knows how long a node has been silent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::JournalId;
 use protocol::storage::ReadStorage;
-use protocol::{Feature, JournalId};
 use tokio::time::Instant;
 
 use super::division::{Report, Trends};
@@ -123,10 +123,7 @@ fn observe(context: &Context, snapshot: &MembershipSnapshot) -> Cluster {
     Cluster {
         nodes: snapshot.present().map(node).collect(),
         copies: snapshot.settings.copies(),
-        whole_regions: match context.membership.version().has(Feature::WholeCopies) {
-            true => whole_regions(snapshot.present(), &context.home_regions),
-            false => BTreeSet::new(),
-        },
+        whole_regions: whole_regions(snapshot.present(), &context.home_regions),
         division: snapshot.settings.division,
         weights: snapshot.settings.weights.clone(),
         journals: context.journal_ids().count(),
@@ -285,11 +282,9 @@ impl Placer {
                 history.short_of_space_at.insert(node, now);
             }
         }
-        if self.context.membership.version().has(Feature::WholeCopies) {
-            self.context.heartbeats.meter.sample(elapsed);
-            let reports = self.reports(history);
-            history.trends.observe(&reports, now);
-        }
+        self.context.heartbeats.meter.sample(elapsed);
+        let reports = self.reports(history);
+        history.trends.observe(&reports, now);
     }
 
     async fn commit_plan(&self) {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// The figures are averages over about this many milliseconds.
 const WINDOW: Threshold = Threshold::new(60_000, 1_000..=2_000);
 
-/// A node's write load, from cluster version 4 on.
+/// A node's write load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Load {
     /// The part of the time that storage spends applying commits.

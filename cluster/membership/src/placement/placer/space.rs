@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::Feature;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -31,7 +30,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The interval while the size of storage stays the same. A heartbeat reports the result no more often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a node reports about its disk, from cluster version 3 on.
+/// What a node reports about its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Space {
     pub stored_bytes: u64,
@@ -147,9 +146,6 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
     let (mut is_idle, mut last_bytes) = (false, None);
     loop {
         runtime::ticks::next(if is_idle { IDLE_INTERVAL } else { INTERVAL }).await;
-        if !context.membership.version().has(Feature::AutomaticPlacement) {
-            continue;
-        }
         let (storage, platform) = (context.storage.clone(), context.platform.clone());
         let measure = move || Some((storage.approximate_bytes(), platform.spare_bytes()?));
         let Ok(Some((stored_bytes, spare_bytes))) = blocking(&*context.platform, measure).await

@@ -396,7 +396,7 @@ fn every_region_that_serves_sql_or_is_a_home_keeps_a_whole_copy() {
     assert_eq!((cluster.settle(), cluster.loads()), (0, vec![256, 256, 256, 0, 128, 128]));
     cluster.whole_regions.clear();
     cluster.settle();
-    assert_eq!(cluster.loads().iter().sum::<usize>(), 3 * 256, "below cluster version 4");
+    assert_eq!(cluster.loads().iter().sum::<usize>(), 3 * 256, "no region keeps a whole copy");
 }
 
 #[test]

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use protocol::Feature;
 use protocol::slots::SlotSet;
 use protocol::storage_shard::SLOTS;
 use protocol::threshold::Threshold;
@@ -31,7 +30,7 @@ const STEP_BYTES: usize = 4 << 20;
 const PAUSE_MIN: Threshold = Threshold::new(60_000, 500..=1_000);
 const PAUSE_MAX: Threshold = Threshold::new(24 * 3_600_000, 5_000..=10_000);
 
-/// The weight of each slot, from cluster version 4 on. By default, all are equal.
+/// The weight of each slot. By default, all are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weights(Vec<u16>);
 
@@ -81,7 +80,7 @@ impl Weights {
     }
 }
 
-/// The sizes of a node's slots, from cluster version 4 on. Each takes a byte: 0 if it is unknown, and
+/// The sizes of a node's slots. Each takes a byte: 0 if it is unknown, and
 /// otherwise one more than eight times the binary logarithm of its kibibytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SlotSizes([[u8; 32]; COUNT / 32]);
@@ -141,8 +140,7 @@ impl Census {
         let (snapshot, held) = (context.membership.snapshot(), context.storage.slots().held());
         let (settings, node) = (&snapshot.settings, context.membership.node_id());
         let placed = || snapshot.present().filter(|one| one.is_placed());
-        let is_needed = context.membership.version().has(Feature::SlotWeights)
-            && settings.is_automatic()
+        let is_needed = settings.is_automatic()
             && settings.division.divides_rows()
             && placed().count() > settings.copies()
             && placed().any(|one| one.node == node)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use journal::{GroupStatus, MembershipError};
 use parking_lot::Mutex;
-use protocol::{Feature, JournalId, ShardId};
+use protocol::{JournalId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::failure_detector::{Answer, FailureDetector, Liveness};
@@ -248,13 +248,11 @@ impl Reconciler {
             step => step,
         };
         let is_settled = matches!(step, Step::Done | Step::Wait) && !status.is_changing;
-        // Regrouping moves the leaders of all journals to one node. It requires cluster version 3,
-        // because at earlier versions open transactions lose their locks in a leader transfer.
-        let may_regroup = is_settled && membership.version().has(Feature::LeaderHandover);
+        // Regrouping moves the leaders of all journals to one node.
         let lower = (0..journal.0).map(|lower| journals.leader(JournalId(lower)));
         let target = placement
             .group_leader(lower)
-            .filter(|node| may_regroup && !configured.is_clearly_slower_under(&distances, *node));
+            .filter(|node| is_settled && !configured.is_clearly_slower_under(&distances, *node));
         let target = self.regrouping.lock().settled(journal, status.term, target, Instant::now());
         Ok(target.map_or(step, Step::TransferLeader))
     }

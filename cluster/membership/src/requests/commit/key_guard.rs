@@ -1,35 +1,18 @@
-//! Checks that every node's storage can store a transaction's keys, before the transaction is sent
-//! to a journal.
+//! Checks the length of a transaction's keys, before the transaction is sent to a journal.
 
 use protocol::key::MAXIMUM_ENCODED_KEY_BYTES;
 use protocol::transaction::{CommitRequest, Refusal};
-use storage::engine::long_keys::needs_overflow;
 
-/// Refuses a commit request if one of its keys is too long for some node's storage.
-///
-/// `has_old_nodes` returns whether some node may be unable to store long keys, and `is_stored`
-/// returns whether a key exists.
-///
-/// Deleting an existing key that is longer than `MAXIMUM_ENCODED_KEY_BYTES` is always allowed. A
-/// node stops when it applies a key that it cannot store. Any node that cannot store this key
-/// therefore stopped when the key was written, and the delete does no further harm.
-pub fn check(
-    request: &CommitRequest,
-    has_old_nodes: impl Fn() -> bool,
-    is_stored: impl Fn(&[u8]) -> bool,
-) -> Result<(), Refusal> {
-    let writes = request.writes.iter().map(|write| (write.key, write.value.is_some()));
-    let row_deltas = request.row_deltas.iter().map(|row_delta| (&row_delta.key[..], true));
-    for (key, has_value) in writes.chain(row_deltas).filter(|(key, _)| needs_overflow(key)) {
-        let is_refused = match key.len() > MAXIMUM_ENCODED_KEY_BYTES {
-            true => has_value || (has_old_nodes() && !is_stored(key)),
-            false => has_old_nodes(),
-        };
-        if is_refused {
-            return Err(Refusal::KeyTooLong { key_bytes: key.len() as u64 });
-        }
+/// Refuses a commit request that would store too long a key. Such a key may be deleted, because
+/// stored data can have one.
+pub fn check(request: &CommitRequest) -> Result<(), Refusal> {
+    let written = request.writes.iter().filter(|write| write.value.is_some());
+    let changed = request.row_deltas.iter().map(|row_delta| row_delta.key.len());
+    let mut lengths = written.map(|write| write.key.len()).chain(changed);
+    match lengths.find(|length| *length > MAXIMUM_ENCODED_KEY_BYTES) {
+        Some(length) => Err(Refusal::KeyTooLong { key_bytes: length as u64 }),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -41,20 +24,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_is_accepted_only_if_every_node_can_store_it() {
+    fn key_that_is_too_long_can_only_be_deleted() {
         let (put, delete) = (Some(Bytes::new()), None);
-        // The length limit applies to the key after storage has encoded it, and that encoding takes
-        // two bytes for each zero byte.
-        for (key, value, has_old_nodes, is_stored, passes) in [
-            (vec![1; 65_000], &put, true, false, true),
-            (vec![0; 40_000], &put, false, false, true),
-            (vec![0; 40_000], &delete, true, true, false),
-            (vec![1; 65_535], &put, false, true, false),
-            (vec![1; 65_535], &delete, false, false, true),
-            (vec![1; 65_535], &delete, true, false, false),
-            (vec![1; 65_535], &delete, true, true, true),
+        for (key, value, passes) in [
+            (vec![1; 65_534], &put, true),
+            (vec![0; 40_000], &put, true),
+            (vec![1; 65_535], &put, false),
+            (vec![1; 65_535], &delete, true),
         ] {
-            let case = format!("{} {value:?} {has_old_nodes} {is_stored}", key.len());
+            let case = format!("{} {value:?}", key.len());
             let request = CommitRequest {
                 id: TransactionId(uuid::Uuid::nil()),
                 tau_start: Timestamp::ZERO,
@@ -64,7 +42,7 @@ mod tests {
                 ranges: Vec::new(),
                 schema: Vec::new(),
             };
-            assert_eq!(check(&request, || has_old_nodes, |_| is_stored).is_ok(), passes, "{case}");
+            assert_eq!(check(&request).is_ok(), passes, "{case}");
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The join request and its response.
 //!
 //! Fields marked `serde(skip)` are still sent. They are appended after the serialized message, in
-//! the order of their declaration, so that messages from older binaries, which lack them, can be
-//! decoded too.
+//! the order of their declaration.
 
 use bytes::Bytes;
 use protocol::ClusterVersion;
@@ -10,7 +9,7 @@ use protocol::storage_shard::StorageShard;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::wire::{decode_prefix, encode, take_optional};
+use crate::wire::{decode, encode};
 use crate::{Locality, NodeRecord, NodeState, Role};
 
 /// How a node describes itself when it joins or restarts.
@@ -43,9 +42,7 @@ impl JoinRequest {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<JoinRequest, String> {
-        let (request, mut more) = decode_prefix::<JoinRequest>(bytes)?;
-        let (role, tags) = (take_optional(&mut more)?, take_optional(&mut more)?);
-        let (share, supported) = (take_optional(&mut more)?, take_optional(&mut more)?);
+        let (request, role, tags, share, supported) = decode(bytes)?;
         Ok(JoinRequest { role, tags, share, supported, ..request })
     }
 
@@ -89,8 +86,7 @@ pub(super) enum Reply {
     Retry(String),
     Rejected(String),
     /// Like `Accepted`, but also carries the names of the cluster's home regions (regions that have
-    /// a shard of their own). It is sent only if the cluster has any. A binary that does not
-    /// support home regions cannot decode this variant, and so cannot join.
+    /// a shard of their own). It is sent only if the cluster has any.
     AcceptedWithHomes(JoinResponse, Vec<String>),
 }
 
@@ -108,13 +104,10 @@ impl Reply {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Reply, String> {
-        let (mut reply, mut more) = decode_prefix::<Reply>(bytes)?;
-        let rows: Vec<Vec<u8>> = take_optional(&mut more)?;
-        if let Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) = &mut reply
-            && !rows.is_empty()
-        {
+        let (mut reply, rows, versions): (Reply, Vec<Vec<u8>>, _) = decode(bytes)?;
+        if let Reply::Accepted(response) | Reply::AcceptedWithHomes(response, _) = &mut reply {
             response.nodes = rows.iter().filter_map(|row| NodeRecord::decode(row)).collect();
-            response.versions = take_optional(&mut more)?;
+            response.versions = versions;
         }
         Ok(reply)
     }

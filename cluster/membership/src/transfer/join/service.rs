@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use protocol::slots::SlotSet;
 use protocol::transaction::Write;
-use protocol::{ClusterVersion, Feature, node_id};
+use protocol::{ClusterVersion, node_id};
 use transport::{Caller, Service};
 
 use super::messages::{JoinRequest, JoinResponse, Reply};
@@ -18,7 +18,7 @@ use crate::member::identity::FORMAT;
 use crate::table::changes::MembershipChanges;
 use crate::table::view::{MembershipSnapshot, NODES_MAX};
 use crate::transfer::streams::follows_by_stream;
-use crate::{ChangeError, Identity, NodeRecord, NodeState, Role};
+use crate::{ChangeError, Identity, NodeRecord, NodeState};
 
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,10 +49,6 @@ impl JoinService {
             let mode = if identity.secure { "without" } else { "with" };
             return Err(ChangeError::Refused(format!("the cluster's nodes run {mode} --insecure")));
         }
-        if request.role == Role::Reader && !membership.version().has(Feature::Readers) {
-            let reason = "a reader needs cluster version 2; finish the upgrade first";
-            return Err(ChangeError::Refused(reason.to_owned()));
-        }
         let nodes_on_arrival = membership.nodes();
         super::reachability::check(&self.network, identity.node_id, &request.node_addr).await?;
         let wanted = if identity.secure { u32::try_from(caller.node).ok() } else { request.node };
@@ -64,12 +60,10 @@ impl JoinService {
         let assigned = self.changes.transact(|snapshot| {
             check_version(&request, self.versions.prepared())?;
             check_not_joined_since(&nodes_on_arrival, snapshot, &request)?;
-            let may_succeed =
-                identity.secure && membership.version().has(Feature::CertificateSuccession);
-            let address = may_succeed.then_some(request.node_addr.as_str());
+            let address = identity.secure.then_some(request.node_addr.as_str());
             let wanted = wanted.map(|wanted| id_for_certificate(snapshot, wanted, address));
             let assigned = assign_id(snapshot, identity.node_id, wanted, &request)?;
-            check_sources(snapshot, &request, membership.version().get()).map(|()| assigned)
+            check_sources(snapshot, &request).map(|()| assigned)
         });
         let node = assigned.await?;
         tokio::time::timeout(LEARNER_TIMEOUT, self.wait_until_learner(node))
@@ -131,22 +125,16 @@ fn check_version(request: &JoinRequest, needed: ClusterVersion) -> Result<(), Ch
     )))
 }
 
-/// Checks that the joining node can get its rows. Below cluster version 3, one node must have them all.
-fn check_sources(
-    snapshot: &MembershipSnapshot,
-    request: &JoinRequest,
-    version: ClusterVersion,
-) -> Result<(), ChangeError> {
+/// Checks that the joining node can get its rows.
+fn check_sources(snapshot: &MembershipSnapshot, request: &JoinRequest) -> Result<(), ChangeError> {
     let rows = SlotSet::from(request.role.rows(request.share));
     let missing = snapshot.present().fold(rows, |rest, one| rest - one.held_slots());
-    if version.has(Feature::SlotMoves) && missing.is_empty()
-        || snapshot.present().any(|one| one.can_seed(request.role, request.share))
-    {
+    if missing.is_empty() {
         return Ok(());
     }
     Err(ChangeError::Refused(format!(
-        "no single node stores the requested rows ({}); join with --role storage and a --share that \
-             an existing node covers",
+        "the nodes do not store all of the requested rows ({}); join with --role storage and a \
+         --share that they cover",
         request.share
     )))
 }
@@ -256,9 +244,8 @@ mod tests {
     use protocol::storage_shard::StorageShard;
 
     use super::*;
-    use crate::Locality;
     use crate::transfer::join::snapshot_sources;
-    use crate::wire::encode;
+    use crate::{Locality, Role};
 
     fn request() -> JoinRequest {
         JoinRequest {
@@ -273,7 +260,7 @@ mod tests {
             role: Role::Witness,
             tags: vec!["batch".to_owned()],
             share: StorageShard::ALL,
-            supported: ClusterVersion::V2,
+            supported: ClusterVersion::LATEST,
         }
     }
 
@@ -291,17 +278,12 @@ mod tests {
     }
 
     #[test]
-    fn join_request_decodes_with_and_without_appended_fields() {
-        let whole = request();
-        let bytes = whole.encode();
-        assert_eq!(JoinRequest::decode(&bytes), Ok(whole.clone()));
-        let plain = encode(&whole).len();
-        assert!(check_version(&whole, ClusterVersion::V2).is_ok());
-        let untagged = JoinRequest { tags: Vec::new(), supported: ClusterVersion::V1, ..whole };
-        assert!(check_version(&untagged, ClusterVersion::V2).is_err());
-        assert_eq!(JoinRequest::decode(&bytes[..plain + 1]), Ok(untagged.clone()));
-        let earlier = JoinRequest { role: Role::Full, ..untagged };
-        assert_eq!(JoinRequest::decode(&bytes[..plain]), Ok(earlier));
+    fn joining_binary_must_support_the_cluster_version() {
+        let latest = ClusterVersion::LATEST;
+        assert_eq!(JoinRequest::decode(&request().encode()), Ok(request()));
+        assert!(check_version(&request(), latest).is_ok());
+        let older = JoinRequest { supported: ClusterVersion(latest.0 - 1), ..request() };
+        assert!(check_version(&older, latest).is_err());
     }
 
     #[test]
@@ -332,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_node_may_take_its_rows_from_several_nodes_from_version_3_on() {
+    fn joining_node_may_take_its_rows_from_several_nodes() {
         let half = |(node, share): (u32, &str)| {
             let share = share.parse().expect("a share");
             NodeRecord { node, role: Role::Storage, share, ..NodeRecord::default() }
@@ -341,13 +323,12 @@ mod tests {
         nodes.push(NodeRecord { node: 3, role: Role::Gateway, ..NodeRecord::default() });
         let full = JoinRequest { role: Role::Full, ..request() };
         assert_eq!(snapshot_sources(2, &nodes, &full.record(4)), [2, 1]);
-        let is_admitted = |nodes: &[NodeRecord], version| {
+        let is_admitted = |nodes: &[NodeRecord]| {
             let table = MembershipSnapshot { nodes: nodes.to_vec(), ..Default::default() };
-            check_sources(&table, &full, version).is_ok()
+            check_sources(&table, &full).is_ok()
         };
-        assert!(is_admitted(&nodes, ClusterVersion::V3));
-        assert!(!is_admitted(&nodes, ClusterVersion::V2));
-        assert!(!is_admitted(&nodes[1..], ClusterVersion::V3));
+        assert!(is_admitted(&nodes));
+        assert!(!is_admitted(&nodes[1..]));
     }
 
     #[test]
@@ -396,7 +377,7 @@ mod tests {
             }
         }
         assert_eq!(admit(&[(2, Member)], Some(2), Some("b:1")), None, "another address");
-        assert_eq!(admit(&[(2, Member)], Some(2), None), None, "before cluster version 3");
+        assert_eq!(admit(&[(2, Member)], Some(2), None), None, "an insecure cluster");
         assert_eq!(
             admit(&[(2, Gone), (1_000_002, Joining)], None, None),
             Some(3),
@@ -436,7 +417,7 @@ mod tests {
     #[test]
     fn join_reply_of_another_message_version_is_rejected() {
         let reply = Reply::Retry("later".to_owned());
-        let bytes = encode(&reply);
+        let bytes = reply.encode();
         assert_eq!(Reply::decode(&bytes), Ok(reply));
         assert!(Reply::decode(&bytes[..1]).is_err());
         assert!(Reply::decode(&[9, 1]).is_err());

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::Feature;
 use protocol::key::NODE_TABLE;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
@@ -30,18 +29,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// reads cannot be deleted.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// Serves storage snapshots to nodes that run cluster version 1, which cannot resume a transfer.
-pub struct SnapshotService(pub Arc<Context>);
-
-impl Service for SnapshotService {
-    fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
-        let context = self.0.clone();
-        logged(caller, async move {
-            send(&context, begin(&context, caller, &body).await?, stream, || {}, || {}).await
-        })
-    }
-}
-
 /// A snapshot of this node's storage that is being sent to another node. It is kept until that node
 /// has received all of it, so that the transfer can resume.
 struct Unfinished {
@@ -63,7 +50,11 @@ pub struct ResumableSnapshotService {
 impl Service for ResumableSnapshotService {
     fn stream(&self, caller: Caller, body: Bytes, stream: Stream) -> BoxFuture<'static, ()> {
         let service = self.clone();
-        logged(caller, async move { service.serve(caller, wire::decode(&body)?, stream).await })
+        Box::pin(async move {
+            if let Err(reason) = service.serve(caller, &body, stream).await {
+                tracing::warn!(node = caller.node, reason, "could not send a storage snapshot");
+            }
+        })
     }
 }
 
@@ -72,13 +63,9 @@ impl ResumableSnapshotService {
         ResumableSnapshotService { context, kept: Arc::default() }
     }
 
-    async fn serve(
-        &self,
-        caller: Caller,
-        request: Request,
-        mut stream: Stream,
-    ) -> Result<(), String> {
+    async fn serve(&self, caller: Caller, body: &[u8], mut stream: Stream) -> Result<(), String> {
         let (context, node) = (&self.context, caller.node);
+        let request: Request = wire::decode(body)?;
         let resumed = request.position.and_then(|position| {
             let kept = self.kept.lock();
             let known = kept.get(&node).filter(|known| known.label == position.label)?;
@@ -127,26 +114,17 @@ async fn expire(kept: Weak<Kept>, node: u64, label: Label) {
     }
 }
 
-fn logged(
-    caller: Caller,
-    sending: impl Future<Output = Result<(), String>> + Send + 'static,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        if let Err(reason) = sending.await {
-            tracing::warn!(node = caller.node, reason, "could not send a storage snapshot");
-        }
-    })
-}
-
 async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<CopyOut, String> {
     let Context { membership, storage, platform, clock, .. } = context;
-    let (role, share) = match selection {
-        [] => (Role::Full, StorageShard::ALL),
-        MEMBERSHIP_ONLY => (Role::Witness, StorageShard::NONE),
-        WANTED_SLOTS => (Role::Storage, StorageShard::NONE),
-        share => (Role::Storage, wire::decode(share)?),
+    let role = match selection {
+        MEMBERSHIP_ONLY => Role::Witness,
+        WANTED_SLOTS => Role::Storage,
+        unknown => return Err(format!("unknown selection of rows: {unknown:?}")),
     };
-    if !membership.get(membership.node_id()).is_some_and(|own| own.can_seed(role, share)) {
+    if !membership
+        .get(membership.node_id())
+        .is_some_and(|own| own.can_seed(role, StorageShard::NONE))
+    {
         return Err(NOT_STORED.to_owned());
     }
     // If the snapshot is for a joining node, first wait until this node's storage is up to date:
@@ -162,12 +140,11 @@ async fn begin(context: &Context, caller: Caller, selection: &[u8]) -> Result<Co
     }
     let slots = (selection == WANTED_SLOTS).then(|| wanted_slots(context, caller)).transpose()?;
     let storage = storage.clone();
-    let begin = move || match (role, slots) {
-        (Role::Witness, _) => Some(storage.copy_out_of(NODE_TABLE)),
-        (_, Some(slots)) => Some(storage.copy_out_slots(slots)),
-        (_, None) => storage.copy_out_share(share),
+    let begin = move || match slots {
+        Some(slots) => storage.copy_out_slots(slots),
+        None => storage.copy_out_of(NODE_TABLE),
     };
-    blocking(&**platform, begin).await?.ok_or_else(|| NOT_STORED.to_owned())
+    blocking(&**platform, begin).await
 }
 
 /// The slots that the caller's row wants. A member discards its old rows for the snapshot, so this fails
@@ -181,10 +158,6 @@ fn wanted_slots(context: &Context, caller: Caller) -> Result<SlotSet, String> {
         ![receiver.node, membership.node_id()].contains(&one.node)
             && heartbeats.last_response(one.node).is_some()
     });
-    let is_complete = storage.slots().held().includes(receiver.wanted_slots());
-    if !is_complete && !membership.version().has(Feature::SlotMoves) {
-        return Err(NOT_STORED.to_owned());
-    }
     let lacking = receiver.kept_slots() - storage.slots().held();
     match donors.iter().fold(lacking, |rest, one| rest - one.held_slots()).len() {
         0 => Ok(receiver.wanted_slots()),

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::Feature;
 use transport::{Class, Network, Transport};
 
 use super::{Announcements, route};
@@ -45,9 +44,7 @@ pub async fn run(context: Arc<Context>, network: Network, address: String) {
     loop {
         changes.mark_unchanged();
         let pause = if journals.is_reconfiguring() { CHANGE_INTERVAL } else { INTERVAL };
-        if membership.version().has(Feature::JournalStreams) {
-            announce(&context, &network, &address);
-        }
+        announce(&context, &network, &address);
         // A timeout is the normal case.
         let _ = tokio::time::timeout(pause, changes.changed()).await;
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use protocol::Feature;
 use tokio::sync::watch;
 
 use super::follows_by_stream;
@@ -25,9 +24,7 @@ pub fn nearness(membership: &Membership, follower: u64, member: u64) -> Nearness
     let Some((follower, member)) = record(follower).zip(record(member)) else {
         return Nearness::Far;
     };
-    let is_near = membership.version().has(Feature::ZoneStreams)
-        && member.role.keeps_rows()
-        && member.locality.region == follower.locality.region;
+    let is_near = member.role.keeps_rows() && member.locality.region == follower.locality.region;
     match is_near {
         false => Nearness::Far,
         true if member.locality == follower.locality => Nearness::Zone,

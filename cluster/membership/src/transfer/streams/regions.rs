@@ -2,16 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use journal::Regions;
-use protocol::Feature;
 use protocol::slots::SlotSet;
 use tokio::sync::watch;
 
 use crate::{Membership, NodeRecord, NodeState, Role};
-
-const VERSION_POLL: Duration = Duration::from_secs(1);
 
 fn count(nodes: &[NodeRecord]) -> usize {
     nodes.iter().map(|one| &one.locality.region).collect::<BTreeSet<_>>().len()
@@ -35,8 +31,7 @@ pub(super) fn keeps_log_for_region(membership: &Membership, node: u32) -> bool {
     });
     // A node that stores all rows has a log anyway.
     let chosen = candidates.min_by_key(|one| (one.wanted_slots() != SlotSet::ALL, one.node));
-    membership.version().has(Feature::ReaderNotices)
-        && count(&nodes) > membership.settings().journal_replicas as usize
+    count(&nodes) > membership.settings().journal_replicas as usize
         && chosen.is_some_and(|one| one.node == node)
 }
 
@@ -45,9 +40,6 @@ pub(crate) async fn publish(membership: Arc<Membership>, regions: watch::Sender<
     let mut changes = membership.subscribe();
     // The waits cannot fail, because `membership` owns the channel's sender.
     let _ = changes.wait_for(|_| membership.is_multi_node()).await;
-    while !membership.version().has(Feature::ReaderNotices) {
-        tokio::time::sleep(VERSION_POLL).await;
-    }
     loop {
         let nodes = membership.nodes().into_iter().filter(|one| one.role != Role::Witness);
         regions.send_replace(nodes.map(|one| (one.node.into(), one.locality.region)).collect());

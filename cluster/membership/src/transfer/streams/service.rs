@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use journal::{Entries, ReadError};
+use protocol::JournalId;
 use protocol::journal::{JournalEntry, Position};
-use protocol::{Feature, JournalId};
 use tokio::sync::watch;
 use transport::{Caller, Network, Service, Stream, StreamSender};
 
@@ -100,7 +100,6 @@ async fn send_entries(
     (follower, mut reading_nodes): (u64, watch::Receiver<BTreeSet<u64>>),
 ) -> Result<(), String> {
     let (journals, journal, mut after) = (&context.journals, open.journal, open.after);
-    let own = Some(u64::from(context.membership.node_id()));
     let sent = metrics::counter!("quorate_journal_stream_sent_bytes_total");
     loop {
         journals.wait_for_entry(journal, after).await;
@@ -125,10 +124,7 @@ async fn send_entries(
         sent.increment(body.len() as u64);
         sender.send(body).await.map_err(|ended| ended.reason)?;
         after = last;
-        // Followers of earlier releases tell only the leader of their open transactions.
-        let knows_readers = journals.leader(journal) == own
-            || context.membership.version().has(Feature::ZoneStreams);
-        if after >= end && knows_readers {
+        if after >= end {
             let reads =
                 async { reading_nodes.wait_for(|all| all.contains(&follower)).await.is_ok() };
             tokio::select! {

@@ -6,11 +6,11 @@
 //! lagging member can copy from a node whose storage has applied the entry durably. Without such a
 //! node, the log is the member's only way to catch up, and is kept at any size.
 //!
-//! From cluster version 3 on, a member can also copy its slots from several nodes. For that, a majority
-//! of each slot's holders must have applied the entry durably.
+//! A member can also copy its slots from several nodes. For that, a majority of each slot's holders
+//! must have applied the entry durably.
 //!
-//! From cluster version 3 on, each node reports what its backup, standbys and replication slots need. That is kept
-//! within the size limit. Replication slots have a limit of their own, which each member applies itself.
+//! Each node reports what its backup, standbys and replication slots need. That is kept within the
+//! size limit. Replication slots have a limit of their own, which each member applies itself.
 //!
 //! Upholds: P3
 
@@ -56,17 +56,12 @@ fn majority_position(slots: SlotSet, nodes: &[(&NodeRecord, Position)]) -> Optio
 }
 
 /// The position up to which `member` can copy its rows from the nodes.
-pub fn copyable_position(
-    member: &NodeRecord,
-    own: &Progress,
-    others: &[Progress],
-    may_gain: bool,
-) -> Position {
+pub fn copyable_position(member: &NodeRecord, own: &Progress, others: &[Progress]) -> Position {
     let nodes = others.iter().chain([own]);
     let nodes: Vec<_> = nodes.filter_map(|one| Some((one.record.as_ref()?, one.durable))).collect();
     let is_complete = |source: &NodeRecord| source.missing_for(member) == Some(SlotSet::NONE);
     let from_one = nodes.iter().filter(|(one, _)| is_complete(one)).map(|(_, at)| *at).max();
-    let from_several = majority_position(member.wanted_slots(), &nodes).filter(|_| may_gain);
+    let from_several = majority_position(member.wanted_slots(), &nodes);
     // A placed node's single source may drop the slots before the node is back.
     let position = if member.wanted.is_some() {
         from_several.or(from_one)
@@ -78,24 +73,16 @@ pub fn copyable_position(
 
 /// Chooses the position up to which a journal is trimmed. `own` is this node's progress, and
 /// `others` is that of the other members. `at_limit` is the trim position that would bring the log
-/// down to its size limit. `may_gain` says whether a member can copy its slots from several nodes.
-pub fn trim_position(
-    own: &Progress,
-    others: &[Progress],
-    at_limit: Position,
-    may_gain: bool,
-) -> Position {
+/// down to its size limit.
+pub fn trim_position(own: &Progress, others: &[Progress], at_limit: Position) -> Position {
     let needs_after = |member: &Progress| {
         let needed =
             member.retained.map_or(member.durable, |at| at.max(at_limit).min(member.durable));
         if member.durable >= at_limit {
             return needed;
         }
-        let in_snapshot = member
-            .record
-            .as_ref()
-            .map(|it| copyable_position(it, own, others, may_gain))
-            .unwrap_or_default();
+        let in_snapshot =
+            member.record.as_ref().map(|it| copyable_position(it, own, others)).unwrap_or_default();
         needed.max(at_limit.min(in_snapshot))
     };
     others.iter().map(needs_after).fold(own.durable, Position::min)
@@ -142,7 +129,7 @@ mod tests {
             ([("full", 90), ("full", 90), ("unknown", 0)], 50, 0),
         ] {
             let [own, others @ ..] = members.map(progress);
-            let found = trim_position(&own, &others, Position(at_limit), false);
+            let found = trim_position(&own, &others, Position(at_limit));
             assert_eq!(found, Position(expected), "{members:?} with the limit at {at_limit}");
         }
     }
@@ -153,7 +140,7 @@ mod tests {
         {
             let follower = Progress { retained: Some(Position(20)), ..progress(("1/2", durable)) };
             let (own, other) = (progress(("full", 90)), progress(("full", 90)));
-            let found = trim_position(&own, &[other, follower], Position(at_limit), true);
+            let found = trim_position(&own, &[other, follower], Position(at_limit));
             assert_eq!(found, Position(expected), "at {durable} with the limit at {at_limit}");
         }
     }
@@ -161,20 +148,14 @@ mod tests {
     /// Checks: P3
     #[test]
     fn lagging_node_is_left_behind_once_a_majority_holds_each_of_its_slots() {
-        let halves = [("1/2", 90), ("2/2", 40), ("full", 10)];
-        for (may_gain, expected) in [(false, 10), (true, 40)] {
-            let [own, others @ ..] = halves.map(progress);
-            assert_eq!(trim_position(&own, &others, Position(50), may_gain), Position(expected));
-        }
+        let [own, others @ ..] = [("1/2", 90), ("2/2", 40), ("full", 10)].map(progress);
+        assert_eq!(trim_position(&own, &others, Position(50)), Position(40));
         for (second, expected) in [(20, 20), (80, 50)] {
             let mut nodes = [("full", 90), ("full", second), ("full", 10)].map(progress);
             for record in nodes.iter_mut().filter_map(|one| one.record.as_mut()) {
                 record.wanted = Some(SlotSet::ALL);
             }
-            assert_eq!(
-                trim_position(&nodes[0], &nodes[1..], Position(50), true),
-                Position(expected)
-            );
+            assert_eq!(trim_position(&nodes[0], &nodes[1..], Position(50)), Position(expected));
         }
     }
 }

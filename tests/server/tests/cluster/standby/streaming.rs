@@ -289,22 +289,6 @@ async fn standby_rejects_reads_as_of_a_time_when_it_was_seeding() {
     panic!("every snapshot from {begun} to {ended} was served");
 }
 
-#[test]
-fn standby_rejects_a_primary_at_cluster_version_1() {
-    let mut primary = Server::start(small());
-    primary.kill();
-    let path = primary.data_directory().join("quorate.json");
-    let mut marker: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(&path).expect("there")).expect("JSON");
-    (marker["format"], marker["cluster_version"]) = (3.into(), 1.into());
-    marker["hold_version"] = true.into();
-    std::fs::write(&path, marker.to_string()).expect("writable");
-    primary.restart();
-    let refused = refusal(Server::prepare(global::standby_of(&primary, small())));
-    assert!(refused.contains("standbys need cluster version 2"), "{refused}");
-    assert_eq!(global::topology(&primary)["clusters"].as_array().map(Vec::len), Some(1));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn standby_needs_a_certificate_from_the_primarys_ca() {
     let folder = tempfile::tempdir().expect("a temporary directory");

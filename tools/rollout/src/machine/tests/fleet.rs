@@ -129,7 +129,7 @@ impl Fleet {
             (false, _) => "starting",
         };
         let is_full = self.has(node, Defect::DiskFull) || self.has(node, Defect::CannotCommitLater);
-        let version = ClusterVersion { active: self.versions[cluster], supported: 2 };
+        let supported = if node.binary == NEW { 2 } else { 1 };
         Status {
             state: state.to_owned(),
             node_id: id,
@@ -137,8 +137,7 @@ impl Fleet {
             fault_tolerance: FaultTolerance { spare_nodes: self.spare(cluster).unwrap_or(0) },
             nodes: (1..).zip(&self.nodes[cluster]).map(member).collect(),
             journals: vec![Journal { leader: Some(0), lag: Vec::new() }],
-            // The old binary models the first release, which reports no cluster version.
-            cluster_version: (node.binary == NEW).then_some(version),
+            cluster_version: ClusterVersion { active: self.versions[cluster], supported },
             ..Status::default()
         }
     }
@@ -178,7 +177,7 @@ impl Fleet {
                 assert!(nodes.len() == 1 || !is_needed, "{action:?} costs the quorum");
                 if binary.sha256 == NEW && nodes.len() > 1 {
                     assert!(nodes[at].is_drained, "{action:?} without a drain");
-                    assert!(at == 0 || self.held[cluster], "{action:?} without a hold");
+                    assert!(self.held[cluster], "{action:?} without a hold");
                 }
                 let node = &mut self.nodes[cluster][at];
                 (node.binary, node.is_running, node.started) =
