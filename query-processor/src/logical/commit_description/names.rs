@@ -5,12 +5,43 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Descriptor, quote_identifier};
+use catalog::bound::{Reference, Tree, texts_mut};
+use catalog::{Catalog, ConstraintKind, Descriptor, quote_identifier};
 use types::{Oid, SqlResult};
 
 use super::history::Redefinition;
 use super::printer::{Printer, literal};
 use super::script::{Replay, fail_if};
+
+/// The schemas of the relations, routines and types that a definition names.
+fn used_schemas(catalog: &Catalog, defined: &Descriptor) -> Vec<Oid> {
+    let mut used = Vec::new();
+    for text in texts_mut(&mut defined.clone()) {
+        for reference in Tree::decode(text).into_iter().flat_map(|tree| tree.references) {
+            if let Reference::Relation(oid)
+            | Reference::Column(oid, _)
+            | Reference::Routine(oid)
+            | Reference::Type(oid) = reference
+            {
+                used.push(oid);
+            }
+        }
+    }
+    if let Descriptor::Relation(table) = defined {
+        used.extend(table.live_columns().map(|column| column.type_oid));
+        for constraint in &table.constraints {
+            if let ConstraintKind::ForeignKey(key) = &constraint.kind {
+                used.push(key.parent);
+            }
+        }
+    }
+    let schema_of = |oid| {
+        let of_relation = catalog.relation(oid).map(|one| one.schema);
+        let of_routine = catalog.routine(oid).map(|one| one.schema);
+        of_relation.or(of_routine).or(catalog.user_type(oid).map(|one| one.schema))
+    };
+    used.into_iter().filter_map(schema_of).collect()
+}
 
 /// Makes the transaction fail if one of the names now stands for another object. `old` and `new`
 /// print the catalog before and after `changes`.
@@ -35,8 +66,11 @@ pub fn check(
         require(database.oid, lookup.to_owned(), format!("database {name}"))?;
     }
     let changes = changes.iter().filter(|change| change.database == old.catalog.database);
-    let objects = changes.flat_map(|change| change.before.iter().chain(&change.after));
-    let schemas: BTreeSet<Oid> = objects.filter_map(Descriptor::schema).collect();
+    let objects = changes.clone().flat_map(|change| change.before.iter().chain(&change.after));
+    let mut schemas: BTreeSet<Oid> = objects.filter_map(Descriptor::schema).collect();
+    for defined in changes.filter_map(|change| change.after.as_ref()) {
+        schemas.extend(used_schemas(&new.catalog, defined));
+    }
     for schema in schemas.into_iter().filter_map(|oid| old.catalog.schema(oid)) {
         let name = quote_identifier(&schema.name);
         let lookup = format!("to_regnamespace({})", literal(&name));

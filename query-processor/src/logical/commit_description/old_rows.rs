@@ -17,6 +17,7 @@ use types::SqlResult;
 use super::large_values::LostValues;
 use super::spool::{Extent, Spool};
 use crate::errors;
+use crate::logical::replay::stamp_in;
 use crate::services::Services;
 
 /// The maximum number of rows in `OldRows::remembered`, which holds the latest row versions for
@@ -114,6 +115,19 @@ impl OldRows {
             None if time.minus_nanos(CLOCK_MARGIN_NANOS) > self.fork => OldRow::Absent,
             None => OldRow::UnderSameKey,
         })
+    }
+
+    /// The version stamp of the row that a lost commit increments. Increments leave the stamp, so
+    /// the present row still has it, unless a later lost commit has replaced or deleted that row.
+    pub fn stamp(&self, key: &[u8], old: &OldRow) -> SqlResult<Option<u32>> {
+        let row = match old {
+            OldRow::Known(row) => Some(row.clone()),
+            OldRow::UnderSameKey => {
+                self.services.read_row(key, self.services.storage.watermark())?
+            }
+            OldRow::Absent | OldRow::Unknown => None,
+        };
+        row.as_deref().map(stamp_in).transpose()
     }
 
     /// Remembers `row`, which a lost commit wrote to a table without a primary key. If a later lost

@@ -118,7 +118,8 @@ pub fn describe(
                 if ctid.is_some() {
                     replay.require_not_deleted(printer, relation, key)?;
                 }
-                replay.increment(printer, relation, target, &by)?;
+                let stamp = old_rows.stamp(key, &old_row)?;
+                replay.increment(printer, relation, target, &by, stamp)?;
             }
             Change::Increment { name, by }
         }

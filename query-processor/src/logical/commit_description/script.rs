@@ -13,7 +13,7 @@
 //! A superuser runs the script, so it must not run the code of other roles with its privileges. Its
 //! search path has no user schema, and `quorate.run_as_owner` covers the code in definitions.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::Write;
 use std::path::Path;
 
@@ -248,6 +248,7 @@ impl Script {
             is_open: false,
             unsent_bytes: 0,
             tables: HashSet::new(),
+            counted: BTreeSet::new(),
             deleted_keys: None,
             deletes: None,
             inserts: None,
@@ -268,6 +269,8 @@ pub struct Replay<'a> {
     unsent_bytes: usize,
     /// The tables whose rows the transaction has changed so far.
     tables: HashSet<Oid>,
+    /// The version stamps of the rows to whose counters the transaction adds.
+    counted: BTreeSet<u32>,
     deleted_keys: Option<Batch>,
     deletes: Option<Batch>,
     inserts: Option<Batch>,
@@ -351,9 +354,9 @@ SELECT sys.replay_begin({arguments}, {database})\;
             self.script.dependencies.change_table(relation);
             let storage = self.script.dependencies.storage_at_fork(relation).map_or(0, |id| id.0);
             let (name, columns) = (literal(&table), literal(&column_list(relation)));
-            let last_column = relation.columns.last().map_or(0, |column| column.number);
+            let numbers = list(relation.live_columns().map(|column| column.number.to_string()));
             self.write(format!(
-                "SELECT sys.replay_table({name}, '{storage}', {columns}, {last_column}){END}"
+                "SELECT sys.replay_table({name}, '{storage}', {columns}, '{{{numbers}}}'){END}"
             ))?;
         }
         Ok(table)
@@ -472,7 +475,9 @@ SELECT sys.replay_begin({arguments}, {database})\;
         relation: &Relation,
         row: Target<'_>,
         by: &BTreeMap<String, i64>,
+        stamp: Option<u32>,
     ) -> SqlResult<()> {
+        self.counted.extend(stamp);
         let table = self.enter_table(printer, relation)?;
         let condition = match row {
             Target::Key(key) => key_condition(key),
@@ -518,9 +523,10 @@ SELECT sys.replay_begin({arguments}, {database})\;
             return Ok(());
         }
         let earlier = list(self.script.dependencies.earlier().map(|commit| commit.0.to_string()));
+        let counted = list(self.counted.iter().map(u32::to_string));
         let title = self.title;
         self.write_lines(&format!(
-            r"SELECT sys.replay_finish('{{{earlier}}}')\;
+            r"SELECT sys.replay_finish('{{{earlier}}}', '{{{counted}}}')\;
 COMMIT;
 \endif
 \if :ERROR

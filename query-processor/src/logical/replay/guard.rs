@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | replaces or deletes a row or a descriptor | that is newer |
 //! | inserts a row | the key was deleted after the failover |
-//! | only adds to a row's counters | the row is newer, and was deleted after the failover |
+//! | only adds to a row's counters | a client has written the row since, other than by adding to them |
 //! | drops, truncates or rewrites a table, or drops a column | any row of the table is newer |
 //!
 //! It also checks foreign keys, which the script has turned off to keep their actions from running.
@@ -80,6 +80,11 @@ fn each_batch(
     Ok(())
 }
 
+/// The version stamp of a stored row, or 0, which no transaction has, if it lacks one.
+pub fn stamp_in(row: &[u8]) -> SqlResult<u32> {
+    Ok(RowView::new(row)?.stamp().unwrap_or(0))
+}
+
 fn has_counters(table: &Relation) -> bool {
     table.live_columns().any(|column| column.merges_deltas())
 }
@@ -114,6 +119,8 @@ struct Guard<'a> {
     replayed: Replayed,
     /// The version stamps of the replayed commits that this one builds on.
     stamps: HashSet<u32>,
+    /// The stamps that the old primary had in the rows to whose counters this commit adds.
+    counted: HashSet<u32>,
     deletions: Deletions<'a>,
     /// The marks of this transaction's writes. They replace those that the checks read.
     marks: Vec<Mark>,
@@ -123,13 +130,15 @@ struct Guard<'a> {
 pub fn check(
     environment: &StatementEnvironment,
     replayed: Replayed,
-    stamps: Vec<u32>,
+    stamps: HashSet<u32>,
+    counted: HashSet<u32>,
 ) -> SqlResult<()> {
     let mut guard = Guard {
         environment,
         transaction: &environment.transaction,
         replayed,
-        stamps: stamps.into_iter().collect(),
+        stamps,
+        counted,
         deletions: Deletions::since(environment, replayed.failover)?,
         marks: Vec::new(),
     };
@@ -163,6 +172,12 @@ impl Guard<'_> {
             return Ok(true);
         }
         Ok(needs_marks(table) && self.row_mark(key, row, row)?.exists(self.transaction)?)
+    }
+
+    /// Whether clients have only added to the counters of `row`. Any other write replaces its stamp.
+    fn has_only_increments(&self, row: &[u8]) -> SqlResult<bool> {
+        let stamp = stamp_in(row)?;
+        Ok(self.counted.contains(&stamp) || self.stamps.contains(&stamp))
     }
 
     fn conflict<T>(&self, table: &Relation, key: &[u8]) -> SqlResult<T> {
@@ -208,12 +223,11 @@ impl Guard<'_> {
             match old {
                 _ if self.replayed.overwrites => {}
                 Some(old) if is_written && !self.is_own_row(table, key, old)? => {
-                    if !is_delta {
+                    if !is_delta || !self.has_only_increments(old)? {
                         return self.conflict(table, key);
                     }
                     // The row stays a newer one, even if the delta restores the marked values.
                     Mark::remove(self.transaction, key)?;
-                    not_deleted.push(key.clone());
                     continue;
                 }
                 None if new.is_some() => not_deleted.push(key.clone()),

@@ -8,7 +8,7 @@
 //! SELECT sys.replay_table('orders', …);          -- it is still the table that the commit wrote
 //! SELECT sys.replay_not_deleted('orders', keys); -- for deletes, which may find no row
 //! DELETE …; INSERT …;
-//! SELECT sys.replay_finish(earlier_commits);     -- the guard
+//! SELECT sys.replay_finish(earlier, counted);    -- the guard
 //! COMMIT;
 //! ```
 //!
@@ -31,10 +31,11 @@ pub(crate) mod deletions;
 mod guard;
 mod rows;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Relation, RelationKind, qualified, quote_identifier};
+use catalog::{Column, Relation, RelationKind, qualified, quote_identifier};
 use change_feed::lineage::Failover;
 use protocol::key::{PRIMARY_INDEX, prefix};
 use protocol::{Feature, TableId, Timestamp, TransactionId};
@@ -42,7 +43,7 @@ use types::formats::Formats;
 use types::{Datum, Oid, SqlError, SqlResult, oid, sqlstate};
 
 use self::deletions::Deletions;
-pub use self::guard::discards_values;
+pub use self::guard::{discards_values, stamp_in};
 use self::rows::{Mark, Record};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
@@ -66,7 +67,7 @@ pub fn call(
     name: &str,
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
-    use Datum::{Array, Bool, Int4, Int8, Oid, Text, Uuid};
+    use Datum::{Array, Bool, Int8, Oid, Text, Uuid};
     check_allowed(environment)?;
     collection::stop(environment)?;
     match (name, arguments) {
@@ -78,14 +79,16 @@ pub fn call(
         ("replay_begin", [Int8(fork), Uuid(commit), Text(database)]) => {
             begin(environment, *fork, TransactionId(*commit), database)
         }
-        ("replay_table", [Oid(table), Oid(at_fork), Text(columns), Int4(last_column)]) => {
-            check_table(environment, *table, TableId(*at_fork), columns, *last_column)
+        ("replay_table", [Oid(table), Oid(at_fork), Text(columns), Array(numbers)]) => {
+            check_table(environment, *table, TableId(*at_fork), columns, &numbers.elements)
         }
         ("replay_not_deleted", [Oid(table)]) => check_not_deleted(environment, *table, None),
         ("replay_not_deleted", [Oid(table), Array(keys)]) => {
             check_not_deleted(environment, *table, Some(&keys.elements))
         }
-        ("replay_finish", [Array(earlier)]) => finish(environment, &earlier.elements),
+        ("replay_finish", [Array(earlier), Array(counted)]) => {
+            finish(environment, &earlier.elements, &counted.elements)
+        }
         ("replay_sequence", [Int8(fork), Oid(sequence), Int8(value), Bool(is_called)]) => {
             failover_at(environment, *fork)?;
             advance(environment, *sequence, *value, *is_called)
@@ -224,13 +227,13 @@ fn find_table(environment: &StatementEnvironment, oid: Oid) -> SqlResult<&Arc<Re
 
 /// Fails unless the table has the storage that it had at the fork, or one that the replay created.
 /// It must also have `columns`, or the replay would reset the values of the others. A column with a
-/// number above `last_column` is a newer one that has taken the name of a dropped one.
+/// number above its own in `numbers` is a newer one that has taken the name of a dropped one.
 fn check_table(
     environment: &StatementEnvironment,
     oid: Oid,
     at_fork: TableId,
     columns: &str,
-    last_column: i32,
+    numbers: &[Datum],
 ) -> SqlResult<()> {
     let replayed = replayed(environment)?;
     let table = find_table(environment, oid)?;
@@ -249,8 +252,9 @@ fn check_table(
     if column_list(table) != columns {
         return Err(refused(&format!("table {name} has other columns than ({columns})")));
     }
-    match table.live_columns().find(|column| i32::from(column.number) > last_column) {
-        Some(newer) => {
+    let is_newer = |(column, number): &(&Column, &Datum)| !matches!(number, Datum::Int4(number) if i32::from(column.number) <= *number);
+    match table.live_columns().zip(numbers).find(is_newer) {
+        Some((newer, _)) => {
             let column = quote_identifier(&newer.name);
             Err(refused(&format!("column {column} of {name} was replaced after the failover")))
         }
@@ -292,16 +296,21 @@ fn check_not_deleted(
     deletions.check_rows(table, &Vec::from_iter(absent.map(|(key, _)| key)))
 }
 
-/// `earlier` has the lost commits that this one builds on.
-fn finish(environment: &StatementEnvironment, earlier: &[Datum]) -> SqlResult<()> {
+/// `earlier` has the lost commits that this one builds on. `counted` has the version stamps that the
+/// old primary had in the rows to whose counters it adds.
+fn finish(
+    environment: &StatementEnvironment,
+    earlier: &[Datum],
+    counted: &[Datum],
+) -> SqlResult<()> {
     let replayed = replayed(environment)?;
-    let mut stamps = Vec::with_capacity(earlier.len());
+    let mut stamps = HashSet::new();
     for commit in earlier {
         limits::check();
         let Datum::Uuid(commit) = commit else { return Err(invalid("an id must not be null")) };
         let commit = TransactionId(*commit);
         match Record::read(&environment.transaction, commit)? {
-            Some(Record::Applied { stamp }) => stamps.push(stamp),
+            Some(Record::Applied { stamp }) => stamps.extend([stamp]),
             Some(Record::Skipped | Record::Overwrites) | None if replayed.overwrites => {}
             Some(Record::Skipped | Record::Overwrites) | None => {
                 return Err(refused(&format!(
@@ -310,7 +319,12 @@ fn finish(environment: &StatementEnvironment, earlier: &[Datum]) -> SqlResult<()
             }
         }
     }
-    guard::check(environment, replayed, stamps)?;
+    let as_stamp = |datum: &Datum| match datum {
+        Datum::Oid(stamp) => Ok(*stamp),
+        _ => Err(invalid("a stamp must not be null")),
+    };
+    let counted = counted.iter().map(as_stamp).collect::<SqlResult<_>>()?;
+    guard::check(environment, replayed, stamps, counted)?;
     let stamp = planner::intrinsics::transaction_stamp(environment);
     Record::Applied { stamp }.write(&environment.transaction, replayed.commit)
 }

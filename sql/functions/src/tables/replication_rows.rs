@@ -43,10 +43,10 @@ pub(super) static ROWS: &[FunctionRow] = &[
     FunctionRow { argument_names: &["slot_name", "upto_lsn"], columns: &[("slot_name", NAME), ("end_lsn", PG_LSN)], ..row(3878, "pg_replication_slot_advance", &[NAME, PG_LSN], RECORD, STRICT, V, Catalog) },
     row(9040, "replay_is_due", &[INT8, UUID], BOOL, STRICT, V, Catalog),
     row(9041, "replay_begin", &[INT8, UUID, TEXT], VOID, STRICT, V, Catalog),
-    row(9042, "replay_table", &[REGCLASS, OID, TEXT, INT4], VOID, STRICT, V, Catalog),
+    row(9042, "replay_table", &[REGCLASS, OID, TEXT, INT4_ARRAY], VOID, STRICT, V, Catalog),
     row(9043, "replay_not_deleted", &[REGCLASS], VOID, STRICT, V, Catalog),
     row(9044, "replay_not_deleted", &[REGCLASS, BYTEA_ARRAY], VOID, STRICT, V, Catalog),
-    row(9045, "replay_finish", &[UUID_ARRAY], VOID, STRICT, V, Catalog),
+    row(9045, "replay_finish", &[UUID_ARRAY, OID_ARRAY], VOID, STRICT, V, Catalog),
     row(9046, "replay_sequence", &[INT8, REGCLASS, INT8, BOOL], VOID, STRICT, V, Catalog),
     row(9047, "resolve_lost_commit", &[UUID, TEXT], VOID, STRICT, V, Catalog),
 ];

@@ -231,6 +231,9 @@ const TABLE: &str =
     "create table t (id int primary key, v int); insert into t values (1, 1), (2, 2)";
 const CHILD: &str =
     "create table c (id int primary key, parent int references t on delete cascade)";
+const COUNTERS: &str =
+    "create table n (id int primary key, note text, hits bigint default 0 with (merge = delta));
+     insert into n values (1), (2)";
 const APPLIED: &str = "";
 const WRITTEN: &str = "was written after the failover";
 const DELETED: &str = "deleted after the failover";
@@ -289,6 +292,7 @@ const CASES: &[Case] = &[
     case(&[("alter table t add x int, add w int; alter table t drop x", APPLIED), ("update t set w = 3", APPLIED)], "", "1|1|3 2|2|3"),
     Case { setup: "create schema live; create schema stage; create table live.r (v int); create table stage.r as select 5", query: "table live.r", ..case(&[
         ("truncate live.r", "schema live was dropped or renamed"),
+        ("create view of_live as table live.r", "schema live was dropped or renamed"),
     ], "alter schema live rename to retired; alter schema stage rename to live", "5") },
     case(&[("create table u (v int)", "already exists"), ("insert into u values (1)", REPLACED)], "create table u (v int)", "1|1 2|2"),
     case(&[("create index on t (v)", APPLIED), ("alter table t add w int", APPLIED), ("alter table t rename w to x", APPLIED)], "update t set v = 5 where id = 1", "1|5| 2|2|"),
@@ -305,11 +309,26 @@ const CASES: &[Case] = &[
         ("insert into t select g, 0, repeat('w', 400) from generate_series(501, 800) g", APPLIED),
         ("update t set v = 6 where id = 700", APPLIED),
     ], "insert into t values (3, 5)", "303|6") },
-    Case { setup: "create table n (id int primary key, note text, hits bigint default 0 with (merge = delta)); insert into n values (1), (2)", query: "table n order by 1", ..case(&[
+    case(&[("alter table t add z int; alter table t drop z; update t set v = 0", "column v of")], "alter table t drop v; alter table t add v int default 7", "1|7 2|7"),
+    Case { setup: COUNTERS, query: "table n order by 1", ..case(&[
         ("update n set hits = hits + 1", APPLIED),
-        ("update n set note = 'a' where id = 1", WRITTEN),
         ("update n set note = 'b' where id = 2", APPLIED),
-    ], "update n set hits = hits + 10 where id = 1", "1||11 2|b|1") },
+        ("update n set hits = hits + 2 where id = 2", APPLIED),
+    ], "update n set hits = hits + 10 where id = 1", "1||11 2|b|3") },
+    Case { setup: COUNTERS, query: "table n order by 1", ..case(&[
+        ("update n set note = 'a' where id = 1", WRITTEN),
+    ], "update n set hits = hits + 10 where id = 1", "1||10 2||0") },
+    Case { setup: COUNTERS, query: "table n order by 1", ..case(&[
+        ("update n set hits = hits + 5 where id = 1", WRITTEN),
+        ("update n set hits = hits + 5 where id = 2", APPLIED),
+    ], "update n set hits = 100 where id = 1", "1||100 2||5") },
+    Case { setup: COUNTERS, query: "table n order by 1", ..case(&[
+        ("update n set hits = hits + 5 where id = 1", WRITTEN),
+        ("update n set hits = hits + 5 where id = 2", WRITTEN),
+    ], "update n set hits = 0 where id = 1; delete from n where id = 2; insert into n values (2)", "1||0 2||0") },
+    Case { setup: COUNTERS, query: "table n order by 1", is_concurrent: true, ..case(&[
+        ("update n set hits = hits + 5 where id = 1", " "),
+    ], "update n set hits = 100 where id = 1", "1||100 2||0") },
     Case { setup: "create table h (v int); insert into h values (1), (1)", query: "table h order by 1", ..case(&[
         ("insert into h values (2)", APPLIED),
         ("insert into h values (2)", APPLIED),
