@@ -167,8 +167,9 @@ fn bind_text(
     let owner = catalog::bound::Owner::Relation(relation);
     let parsed = catalog::bound::expression(catalog.catalog_snapshot(), owner, sql)?;
     let clause = bind::scope::Clause::Other;
-    let bound = Binder::new(catalog)
-        .stored_text(|binder| bind_over_row(binder, relation, &parsed, target, clause));
+    let bound = Binder::new(catalog).definition_of(relation, sql, |binder| {
+        bind_over_row(binder, relation, &parsed, target, clause)
+    });
     bound.map_err(|mut failure| {
         failure.fields_mut().location = None;
         failure

@@ -348,6 +348,8 @@ impl Call {
             prefers_variables: self.compiled.conflicts == VariableConflict::UseVariable,
             without_parameters: names.is_empty(),
             is_stored: self.is_stored(),
+            // The names in a called function must not be resolved by the rules of a text body.
+            keeps_calls: self.environment().calls.text_body().is_some(),
             is_cursor: matches!(goal, Goal::FastStart | Goal::Cursor),
             is_loop: goal == Goal::FastStart,
             is_interleaved: goal == Goal::Interleaved,

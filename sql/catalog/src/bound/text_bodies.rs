@@ -7,6 +7,7 @@
 use types::Oid;
 
 use super::is_bound;
+use crate::operators::Operator;
 use crate::privileges::has_privileges_of;
 use crate::{Catalog, PG_CATALOG, PUBLIC, Routine, TEMPORARY_SCHEMA};
 
@@ -37,14 +38,20 @@ pub fn text_body_path(catalog: &Catalog, routine: &Routine) -> Vec<Oid> {
 }
 
 /// Whether a name in the routine's text body may resolve to the function or operator `object`. It
-/// may if the body used its function when it was created, or if its owner has the privileges of the
-/// routine's owner or of its own schema's owner.
+/// may if the body used its function when it was created, if no other operator has its name, or if
+/// its owner has the privileges of the routine's owner or of its own schema's owner.
 pub fn text_body_trusts(catalog: &Catalog, routine: &Routine, object: Oid) -> bool {
     let of_operator = catalog.operator(object).map(|one| (one.function, one.owner, one.schema));
     let of_routine = || catalog.routine(object).map(|one| (one.oid, one.owner, one.schema));
     // The constructors of range types have no descriptor.
     let Some((function, owner, schema)) = of_operator.or_else(of_routine) else { return true };
     routine.depends_on.contains(&function)
+        || catalog.operator(object).is_some_and(|one| has_unique_name(catalog, one))
         || has_privileges_of(catalog, owner, routine.owner)
         || catalog.schema(schema).is_some_and(|one| has_privileges_of(catalog, owner, one.owner))
+}
+
+fn has_unique_name(catalog: &Catalog, operator: &Operator) -> bool {
+    let is_built_in = functions::tables::all_operators().any(|one| one.name == operator.name);
+    !is_built_in && catalog.operators().filter(|one| one.name == operator.name).count() == 1
 }

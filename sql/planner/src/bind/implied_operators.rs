@@ -2,15 +2,22 @@
 //!
 //! A stored definition qualifies each user-defined operator that its syntax can name. JOIN USING,
 //! CYCLE and row comparisons only imply theirs. The definition may run with its owner's rights, so
-//! its user must not be able to choose them. The first of these that fits the operands is used:
+//! its user must not be able to choose them. Nor may a later operator change its result. The first of
+//! these that fits the operands is used:
 //!
 //! 1. a built-in operator;
-//! 2. an operator of a superuser, or of the owner of the database or of an operand's type;
-//! 3. another operator, if it is the only one.
+//! 2. an operator on which the definition depends;
+//! 3. if it records none, an operator in its own schema;
+//! 4. another operator. Several are ambiguous, unless all are trusted and differ in their types.
+//!
+//! In 3 and 4, an untrusted operator does not count if a trusted one is older. An operator is trusted
+//! if it belongs to a superuser, or to the owner of the database or of an operand's type.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::TEMPORARY_SCHEMA;
+use catalog::bound::{Reference, Tree};
 use catalog::databases::DATABASE_OWNER;
 use catalog::operators::{Operator, definition};
 use catalog::privileges::{has_privileges_of, type_owner};
@@ -20,9 +27,23 @@ use types::Oid;
 
 use crate::CatalogView;
 
+/// The stored definition that is being bound.
+pub(crate) struct Definition {
+    pub text: String,
+    pub schema: Oid,
+}
+
+/// Keeps only the preferred operators, unless there are none.
+fn prefer(operators: &mut Vec<&Arc<Operator>>, is_preferred: impl Fn(&Operator) -> bool) {
+    if operators.iter().any(|one| is_preferred(one)) {
+        operators.retain(|one| is_preferred(one));
+    }
+}
+
 /// The user-defined operators among which the name is resolved.
 pub(super) fn candidates(
     view: &dyn CatalogView,
+    stored: Option<&Definition>,
     name: &str,
     left: Option<Oid>,
     right: Oid,
@@ -40,20 +61,26 @@ pub(super) fn candidates(
     if fitting.is_empty() || resolve_operator(types, name, left, right).is_ok() {
         return Ok(UserDefinedOperators::default());
     }
-    let is_trusted = |operator: &&Arc<Operator>| {
+    if let Some(tree) = stored.and_then(|stored| Tree::decode(&stored.text)) {
+        prefer(&mut fitting, |one| tree.references.contains(&Reference::Operator(one.oid)));
+    }
+    let is_trusted = |operator: &Operator| {
         let owners = left.into_iter().chain([right]).map(|ty| type_owner(catalog, ty));
         let mut owners = owners.chain([DATABASE_OWNER]);
         owners.any(|owner| has_privileges_of(catalog, operator.owner, owner))
     };
-    if fitting.iter().any(is_trusted) {
-        fitting.retain(is_trusted);
-    } else if fitting.len() > 1 {
+    if let Some(oldest) = fitting.iter().filter(|one| is_trusted(one)).map(|one| one.oid).min() {
+        fitting.retain(|one| one.oid < oldest || is_trusted(one));
+    }
+    if let Some(stored) = stored {
+        prefer(&mut fitting, |one| one.schema == stored.schema);
+    }
+    let signatures = BTreeSet::from_iter(fitting.iter().map(|one| (one.left, one.right)));
+    let are_trusted = fitting.iter().all(|one| is_trusted(one));
+    if signatures.len() < fitting.len() || fitting.len() > 1 && !are_trusted {
         let signature = operator_signature(types, name, left, right);
         return Err(ResolveError::AmbiguousOperator { signature });
     }
-    // Of operators with the same operand types, the one with the lowest OID counts.
-    fitting.sort_by_key(|one| (one.left, one.right, one.oid));
-    fitting.dedup_by_key(|one| (one.left, one.right));
     let operators = fitting.into_iter().map(|one| definition(one)).collect();
     Ok(UserDefinedOperators { operators, ..UserDefinedOperators::default() })
 }

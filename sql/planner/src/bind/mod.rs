@@ -168,6 +168,8 @@ pub(crate) struct Binder<'a> {
     /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
     /// such as a view, that will be stored in the catalog.
     notes: Option<Box<stored::Notes>>,
+    /// The view, policy or table expression that is being bound.
+    definition: Option<implied_operators::Definition>,
 }
 
 impl<'a> Binder<'a> {
@@ -193,6 +195,7 @@ impl<'a> Binder<'a> {
             ignores_collations: false,
             inlining: None,
             notes: None,
+            definition: None,
         }
     }
 
@@ -229,9 +232,25 @@ impl<'a> Binder<'a> {
         if !before.is_stored() {
             self.origin = TextOrigin::Catalog;
         }
+        let outer = self.definition.take();
         let result = run(self);
+        self.definition = outer;
         self.origin = before;
         result
+    }
+
+    /// Like [`Binder::stored_text`], for the definition `text` of `relation`.
+    pub(crate) fn definition_of<T>(
+        &mut self,
+        relation: &catalog::Relation,
+        text: &str,
+        run: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        self.stored_text(|binder| {
+            let (text, schema) = (text.to_owned(), relation.schema);
+            binder.definition = Some(implied_operators::Definition { text, schema });
+            run(binder)
+        })
     }
 
     /// Runs `run` under the privileges and policies of `role`. `None` is the current user.

@@ -229,7 +229,7 @@ pub(super) fn lookup_operator(
     }
     let name = if name == "!=" { "<>" } else { name };
     let candidates = if binder.origin.is_stored() && written.is_none() {
-        implied_operators::candidates(binder.catalog, name, left, right)
+        implied_operators::candidates(binder.catalog, binder.definition.as_ref(), name, left, right)
             .map_err(|failure| failure.located(location))?
     } else {
         let mut operators = binder.catalog.operators(written, name);

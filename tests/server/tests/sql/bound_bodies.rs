@@ -121,8 +121,14 @@ const IMPLIED_OPERATORS: &[Case] = &[
     ("set role caller; set search_path = own; table public.joined", "1"),
     ("create function always(json, json) returns bool return true;
       create operator = (leftarg = json, rightarg = json, function = always)", ""),
+    ("table public.joined", "1"),
     // Neither operator has a trusted owner.
-    ("table public.joined", "ERROR 42725"),
+    ("select public.counted()", "ERROR 42725"),
+    ("reset role; create schema tools;
+      create operator tools.= (leftarg = json, rightarg = json, function = own.always)", ""),
+    ("table public.joined", "1"),
+    ("select public.counted()", "ERROR 42725"),
+    ("drop schema tools cascade", ""),
     ("reset role; alter operator public.= (json, json) owner to current_user", ""),
     ("set role caller; table public.joined", "1"),
     ("table public.compared", "1"),
