@@ -226,15 +226,18 @@ pub async fn run_ddl_online(
     mut effects: DdlEffects,
     mut jobs: Vec<Job>,
 ) -> SqlResult<String> {
+    // The jobs of one object share a record, so a new job would take over the running one.
+    for job in &jobs {
+        let other = job_record::read(&session.services, job.object)?;
+        if other.is_some_and(|other| other.state == State::Running) {
+            return Err(changed_concurrently(&environment.catalog, job.relation));
+        }
+    }
     let rewritten = jobs.iter().find(|job| matches!(job.task, Task::Rewrite(_)));
     let tag = match rewritten {
         // For a table rewrite, the table's definition is not changed here. The job changes it after
         // it has written the new rows.
-        Some(job) => {
-            let others = job_record::read(&session.services, job.object)?;
-            if others.is_some_and(|others| others.state == State::Running) {
-                return Err(changed_concurrently(&environment.catalog, job.relation));
-            }
+        Some(_) => {
             effects.notices.drain(..).for_each(|notice| session.cell.notice(notice));
             effects.tag
         }

@@ -49,7 +49,7 @@ impl AwaitedJob {
             probe = Timestamp(self.seen_at.0.midpoint(end.0));
         }
         if self.job.state == State::Running && self.seen_at < end {
-            // A second validation of a constraint has taken over the work of the running one.
+            // During an upgrade, a node of the previous release can replace a running job.
             let job = read_at(end)?.ok_or_else(|| missing(self.job.object))?;
             *self = AwaitedJob { job, seen_at: end };
         }

@@ -99,6 +99,26 @@ async fn async_ddl_starts_at_commit_and_its_end_aborts_no_migration() {
 }
 
 #[tokio::test]
+async fn second_validation_does_not_take_over_a_running_one() {
+    let server = Server::start(Options::default());
+    let (client, other) = (connect(&server).await, connect(&server).await);
+    let setup = "create sequence go;
+        create function held(n int) returns int immutable language plpgsql as 'begin
+            while nextval(''go'') < 1000000 loop perform pg_sleep(0.02); end loop; return n; end';
+        create table t as select 1 n;
+        alter table t add constraint c check (held(n) > 0) not valid";
+    run(&client, setup).await;
+    let validate = "alter table async t validate constraint c";
+    let job = rows(&client, validate).await.remove(0);
+    run(&other, "begin; select").await;
+    assert_eq!(failure(&other, validate).await, "40001");
+    run(&other, "rollback; select setval('go', 1000000)").await;
+    run(&client, &format!("select sys.wait_for_job({job})")).await;
+    let valid = "select convalidated from pg_constraint where conname = 'c'";
+    assert_eq!(rows(&client, valid).await, ["t"]);
+}
+
+#[tokio::test]
 async fn ddl_conflict_names_the_object_and_the_cause() {
     let server = Server::start(Options::default());
     let (one, two) = (connect(&server).await, connect(&server).await);
