@@ -13,11 +13,11 @@ const QUIET_TIME: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
 
-/// When a file or the link to it was last changed, in Unix nanoseconds. Unlike the modification
-/// time, this is not taken over from the source of a copy.
+/// When a file or the link to it was last written, in Unix nanoseconds. The inode's change time
+/// would not do: a new owner, which many volumes get at each mount, would make an old edit new.
 pub(super) fn changed_at(file: &Path) -> Option<u64> {
     let nanos = |metadata: Metadata| {
-        metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec())
+        metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
     };
     let target = nanos(file.metadata().ok()?);
     let link = nanos(file.symlink_metadata().ok()?);

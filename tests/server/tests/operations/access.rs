@@ -431,6 +431,9 @@ async fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
     // A login lets the file system's clock advance.
     assert_eq!(log_in(&first, "intern", "p").await, ADMITTED);
     assert_eq!(set_rules(&first, NO_INTERN).await, "t");
+    // A volume's files may get their owner and mode again at each mount.
+    let mode = fs::metadata(rules_file(&second)).expect("readable").permissions();
+    fs::set_permissions(rules_file(&second), mode).expect("set");
     second.restart();
     assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
     until_file_is(NO_INTERN, &second);
