@@ -25,6 +25,7 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 use openraft::{EntryPayload, Membership};
 use protocol::journal::{JournalEntry, Position};
+use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 use runtime::files::Files;
 use serde::{Deserialize, Serialize};
@@ -170,6 +171,21 @@ fn summarize(log: &Log, group: u32, above: Timestamp) -> io::Result<(LogSummary,
     Ok((summary, first_later))
 }
 
+/// Calls `visit` with each commit of an entry that is later than `above`.
+pub(crate) fn visit_commits(
+    stored: LogEntry,
+    above: Timestamp,
+    visit: impl FnMut(&DecidedTransaction),
+) -> io::Result<()> {
+    let entry = from_log_entry(stored).map_err(io::Error::other)?;
+    if let EntryPayload::Normal(proposal) = &entry.payload
+        && let JournalEntry::Transactions(all) = &*proposal.entry
+    {
+        all.iter().filter(|one| one.tau_commit > above).for_each(visit);
+    }
+    Ok(())
+}
+
 /// Returns the entry without its commits above the timestamp `cut`. An entry that loses all its
 /// commits is replaced by a `Ceiling` entry, so that the positions of later entries do not change.
 pub(crate) fn cut_entry(stored: LogEntry, cut: Timestamp) -> io::Result<LogEntry> {
@@ -239,6 +255,21 @@ impl StoppedLog {
     pub fn summary(&self, journal: JournalId, above: Timestamp) -> io::Result<LogSummary> {
         let extent = extent(&self.0, journal.0, &stored_snapshot(&self.0, journal.0)?)?;
         Ok(LogSummary { extent, ..summarize(&self.0, journal.0, above)?.0 })
+    }
+
+    /// Calls `visit` with each commit of a journal that is later than `above`.
+    pub fn visit_commits(
+        &self,
+        journal: JournalId,
+        above: Timestamp,
+        mut visit: impl FnMut(&DecidedTransaction),
+    ) -> io::Result<()> {
+        let Some(mut index) = summarize(&self.0, journal.0, above)?.1 else { return Ok(()) };
+        while let Some(entry) = read_entry(&self.0, journal.0, index)? {
+            visit_commits(entry, above, &mut visit)?;
+            index += 1;
+        }
+        Ok(())
     }
 
     pub fn tail(&self, journal: JournalId, cut: Timestamp) -> io::Result<Tail> {

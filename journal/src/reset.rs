@@ -10,6 +10,7 @@ use std::io;
 
 use openraft::{EntryPayload, Membership};
 use protocol::journal::{JournalEntry, Position};
+use protocol::transaction::DecidedTransaction;
 use protocol::{JournalId, Timestamp};
 use runtime::files::Files;
 
@@ -23,7 +24,7 @@ use crate::log::replace::replace_wal;
 use crate::log::salvage::Salvaged;
 use crate::log::state::GroupMetadata;
 use crate::log::{EntryId, LogConfig, LogEntry, Peers, StoredVote, recovery, repair};
-use crate::recovery::{Extent, cut_entry};
+use crate::recovery::{Extent, cut_entry, visit_commits};
 use crate::{JournalConfig, OpenError};
 
 /// The intact entries of one journal that storage has not applied.
@@ -173,6 +174,18 @@ impl Reset {
             votes.chain(record.votes.into_values()).fold(0, |most, vote| vote.term.max(most));
         let term = term + 1;
         Ok(Reset { config, inventory, journals, term, cut, is_needed, kept_until, dropped_commits })
+    }
+
+    /// Calls `visit` with each intact commit that the reset drops, also beyond the damage.
+    pub fn visit_dropped(&self, mut visit: impl FnMut(&DecidedTransaction)) -> io::Result<()> {
+        let old = Salvaged::read(&self.inventory).map_err(io::Error::other)?.recovered;
+        for group in self.journals.iter().map(|one| one.stored.journal.0) {
+            let logged = old.entries(group, 0).map(|read| read.map(|(_, entry)| entry));
+            for entry in logged.filter_map(Result::transpose).chain(old.kept_entries(group)) {
+                visit_commits(entry?, self.kept_until, &mut visit)?;
+            }
+        }
+        Ok(())
     }
 
     /// Replaces the WAL. The next start deletes the old segments.

@@ -6,7 +6,11 @@
 use std::path::Path;
 
 use coordination::lost_ids::{Cause, Reached, Skip};
+use coordination::sequences::counter::decode;
+use coordination::sequences::rows;
 use exit::Exit;
+use membership::health::recovery::plan::SequencePositions;
+use protocol::transaction::DecidedTransaction;
 use serde::{Deserialize, Serialize};
 
 use crate::origin::Origin;
@@ -20,10 +24,22 @@ pub struct LostIds {
     pub reached: Reached,
 }
 
+/// Records the positions to which `commit` moves sequences.
+pub(crate) fn note_sequences(positions: &mut SequencePositions, commit: &DecidedTransaction) {
+    for write in commit.writes.system_writes() {
+        if let Some(oid) = rows::sequence_of(write.key)
+            && let Some(Ok(counter)) = write.value.map(decode)
+        {
+            positions.insert(oid, (commit.tau_commit, counter.position()));
+        }
+    }
+}
+
 impl LostIds {
-    /// The file of a loss that leaves no trace of later positions.
-    pub fn of(skip: Skip) -> LostIds {
-        LostIds { skip, reached: Reached::default() }
+    /// `sequences` has the positions that are known from the lost commits.
+    pub fn new(skip: Skip, sequences: &SequencePositions) -> LostIds {
+        let sequences = sequences.iter().map(|(oid, (_, position))| (*oid, *position)).collect();
+        LostIds { skip, reached: Reached { sequences, ..Reached::default() } }
     }
 
     pub fn read(directory: &Path) -> Result<Option<LostIds>, Exit> {
@@ -32,7 +48,8 @@ impl LostIds {
         }
         let first_start = Origin::read(directory)?.and_then(|origin| origin.first_start);
         let chosen = first_start.map_or(0, |options| options.skip_sequences);
-        Ok(Skip::new(Cause::Restore, 0.0, Some(chosen)).map(LostIds::of))
+        let skip = Skip::new(Cause::Restore, 0.0, Some(chosen));
+        Ok(skip.map(|skip| LostIds { skip, reached: Reached::default() }))
     }
 
     pub fn write(&self, directory: &Path) -> Result<(), Exit> {

@@ -31,7 +31,7 @@ use exit::{Code, Exit, from_io};
 use futures::future::{BoxFuture, join_all};
 use journal::JournalConfig;
 use journal::recovery::{StoppedLog, Tail};
-use membership::health::recovery::plan::{AppliedEntries, Plan, Survey};
+use membership::health::recovery::plan::{AppliedEntries, Plan, SequencePositions, Survey};
 use membership::{ChangeError, Identity, Member, NodeRecord, NodeState};
 use parking_lot::Mutex;
 use protocol::{JournalId, ServiceId, Timestamp};
@@ -42,7 +42,7 @@ use transport::{Caller, Class, Network, Route, Service, Transport};
 
 use self::abandon::{Inquiry, Note, Step, Withdrawal};
 use crate::DataDirectory;
-use crate::lost_ids::LostIds;
+use crate::lost_ids::{LostIds, note_sequences};
 use crate::small_files::SmallFile;
 
 pub const FILE: SmallFile<'_> = SmallFile::json::<Record>("recovery.json");
@@ -183,9 +183,13 @@ fn survey(
     (watermark, applied): (Timestamp, Vec<AppliedEntries>),
 ) -> Result<Survey, Exit> {
     let log = open_log(directory, identity).map_err(log_failed)?;
-    let logs = (0..identity.shards().shard_count())
-        .map(|journal| log.summary(JournalId(journal), Timestamp::MAX).map_err(log_failed));
-    Ok(Survey { role: identity.role, watermark, logs: logs.collect::<Result<_, _>>()?, applied })
+    let (mut logs, mut sequences) = (Vec::new(), SequencePositions::new());
+    for journal in (0..identity.shards().shard_count()).map(JournalId) {
+        logs.push(log.summary(journal, Timestamp::MAX).map_err(log_failed)?);
+        log.visit_commits(journal, watermark, |commit| note_sequences(&mut sequences, commit))
+            .map_err(log_failed)?;
+    }
+    Ok(Survey { role: identity.role, watermark, logs, applied, sequences })
 }
 
 fn applied_entries(member: &Member) -> (Timestamp, Vec<AppliedEntries>) {
@@ -250,7 +254,7 @@ impl Recovery {
         (record.plan, record.waiting_for) = (Some(plan.clone()), Vec::new());
         recovery.store(&directory.path, &record)?;
         if let Some(skip) = record.order.skip {
-            LostIds::of(skip).write(&directory.path)?;
+            LostIds::new(skip, &plan.sequences).write(&directory.path)?;
         }
         let lost = &record.order.lost;
         crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;

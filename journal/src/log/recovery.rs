@@ -110,16 +110,25 @@ impl Recovered {
     ) -> impl Iterator<Item = io::Result<(u64, Option<LogEntry>)>> {
         let found = self.groups.get(&group).into_iter();
         let slots = found.flat_map(|found| (found.first..).zip(&found.slots));
-        slots.filter(move |(index, _)| *index >= start).map(move |(index, slot)| {
-            let Slot { term, segment, offset, payload_bytes, .. } = *slot;
-            if offset == 0 {
-                return Ok((index, None));
-            }
-            let at = self.segments.partition_point(|one| one.sequence < segment);
-            let (id, file) = (EntryId { term, index }, self.segments[at].file.clone());
-            let location = EntryLocation::Stored { id, file, segment, offset, payload_bytes };
-            Ok((index, Some(load(group, location)?)))
-        })
+        let slots = slots.filter(move |(index, _)| *index >= start);
+        slots.map(move |(index, slot)| Ok((index, self.entry(group, index, slot)?)))
+    }
+
+    /// The intact entries beyond the end of a group's log.
+    pub fn kept_entries(&self, group: u32) -> impl Iterator<Item = io::Result<LogEntry>> {
+        let kept = self.groups.get(&group).into_iter().flat_map(|found| &found.kept);
+        let slots = kept.filter_map(|(index, kept)| Some((*index, kept.slot.as_ref()?)));
+        slots.filter_map(move |(index, slot)| self.entry(group, index, slot).transpose())
+    }
+
+    fn entry(&self, group: u32, index: u64, slot: &Slot) -> io::Result<Option<LogEntry>> {
+        let Slot { term, segment, offset, payload_bytes, .. } = *slot;
+        if offset == 0 {
+            return Ok(None);
+        }
+        let at = self.segments.partition_point(|one| one.sequence < segment);
+        let (id, file) = (EntryId { term, index }, self.segments[at].file.clone());
+        load(group, EntryLocation::Stored { id, file, segment, offset, payload_bytes }).map(Some)
     }
 
     /// The end of the valid records.

@@ -18,7 +18,7 @@ use axum::routing::post;
 use data_directory::recovery::preview::{Preview, preview};
 use data_directory::recovery::{Order, Recovery};
 use membership::{Member, Role};
-use query_processor::jobs::lost_ids::{self, Cause, Skip, Summary};
+use query_processor::jobs::lost_ids::{self, Cause, Reached, Skip, Summary};
 
 struct RecoveryState {
     member: Arc<Member>,
@@ -37,7 +37,8 @@ async fn preview_skip(member: &Member, skip: Skip) -> Option<Summary> {
         return None;
     }
     let storage = member.storage().clone();
-    runtime::spawn_blocking(move || lost_ids::preview_stored(&*storage, skip)).await.ok()?.ok()
+    let preview = move || lost_ids::preview_stored(&*storage, skip, &Reached::default());
+    runtime::spawn_blocking(preview).await.ok()?.ok()
 }
 
 async fn execute(state: &RecoveryState, request: RecoveryRequest) -> Result<Preview, String> {

@@ -60,7 +60,7 @@ pub(super) async fn finish(services: &Arc<Services>, reached: &Reached) -> Resul
         Err(error) if *reached == Reached::default() => {
             tracing::warn!(%error, "could not skip the ids of lost commits yet");
         }
-        Err(error) => return Err(Exit::failure(format!("could not finish the restore: {error}"))),
+        Err(error) => return Err(Exit::failure(format!("could not skip the lost ids: {error}"))),
     }
     Ok(())
 }
@@ -69,7 +69,8 @@ pub(super) struct Skipper(pub Arc<Services>);
 
 impl IdSkipper for Skipper {
     fn preview(&self, skip: Skip) -> Result<Summary, String> {
-        lost_ids::preview_stored(&*self.0.storage, skip).map_err(|error| error.to_string())
+        let summary = lost_ids::preview_stored(&*self.0.storage, skip, &Reached::default());
+        summary.map_err(|error| error.to_string())
     }
 
     fn wake(&self) {

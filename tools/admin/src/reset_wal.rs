@@ -67,7 +67,10 @@ impl ResetWalOptions {
         ));
         let window_seconds = WallTime::now().seconds_since(kept_until);
         let skip = Skip::new(Cause::WalReset, window_seconds, self.skip_sequences);
-        match skip.map(|skip| lost_ids::preview_stored(&*storage, skip)) {
+        let lost = skip.map(|skip| reset_wal::lost_ids(&reset, skip)).transpose()?;
+        let preview =
+            |lost: &LostIds| lost_ids::preview_stored(&*storage, lost.skip, &lost.reached);
+        match lost.as_ref().map(preview) {
             Some(Ok(summary)) => print_line(&format!("ids       {summary}")),
             Some(Err(error)) => print_line(&format!("ids       the start reports them: {error}")),
             None => {}
@@ -75,8 +78,8 @@ impl ResetWalOptions {
         if self.dry_run {
             return Ok(());
         }
-        if let Some(skip) = skip {
-            LostIds::of(skip).write(path)?;
+        if let Some(lost) = lost {
+            lost.write(path)?;
         }
         let (id, kept) = reset_wal::apply(path, &identity, reset)?;
         if !peers.is_empty()

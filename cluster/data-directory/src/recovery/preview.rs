@@ -113,7 +113,13 @@ async fn survivor_state(
         let remainders = remainders(&member, &request.lost);
         let held = member.storage().slots().held();
         Ok(SurvivorState {
-            survey: Survey { role, watermark, logs, applied: entries },
+            survey: Survey {
+                role,
+                watermark,
+                logs,
+                applied: entries,
+                sequences: Default::default(),
+            },
             rows: held.as_shard().unwrap_or(StorageShard::NONE),
             slots: held.as_shard().is_none().then_some(held),
             positions: journals().map(position).collect(),

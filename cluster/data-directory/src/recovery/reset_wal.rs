@@ -6,16 +6,19 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use coordination::lost_ids::Skip;
 use exit::{Exit, from_io};
 use journal::reset::Reset;
 use journal::{JournalConfig, StoredCommits};
 use membership::Identity;
+use membership::health::recovery::plan::SequencePositions;
 use protocol::JournalId;
 use runtime::files::SystemFiles;
 use storage::Storage;
 use uuid::Uuid;
 
 use super::{journal_config, log_failed};
+use crate::lost_ids::{LostIds, note_sequences};
 
 /// Finds what a new WAL would keep. Changes nothing.
 pub fn plan(
@@ -33,6 +36,13 @@ pub fn plan(
     let peers = peers.iter().copied().map(u64::from).collect();
     let config = JournalConfig { stored, peers, ..journal_config(directory, identity) };
     Reset::plan(&SystemFiles, &config, &journals).map_err(log_failed)
+}
+
+/// What the first start after `reset` must skip.
+pub fn lost_ids(reset: &Reset, skip: Skip) -> Result<LostIds, Exit> {
+    let mut sequences = SequencePositions::new();
+    reset.visit_dropped(|commit| note_sequences(&mut sequences, commit)).map_err(log_failed)?;
+    Ok(LostIds::new(skip, &sequences))
 }
 
 /// Replaces the WAL. Returns the new cluster id, and the folder that keeps the old segments.

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | the column's type | a `bigint` sequence in the default of an `int` or `numeric(6)` column |
 //! | the default's expression | `'INV' \|\| lpad(nextval('s')::text, 6, '0')`; `nextval('s') * 100` |
-//! | a check of the column or its domain | `CHECK (id < 1000000)`; `CHECK (length(id) <= 8)` |
+//! | a check of the column or its domain | `CHECK (id < 1000000)`; `CHECK (length(id) <= 8)`; `CHECK (id ~ '^N[0-9]{6}$')` |
 //! | a generated column | `GENERATED ALWAYS AS (lpad(id::text, 6, '0'))` |
 //! | range partitions without a default partition | the end of the last one |
 //! | the same on a column that references it, also indirectly | a `smallint` foreign key |
@@ -14,24 +14,25 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use catalog::bound::tree::{Callee, Node, Value};
+use catalog::bound::tree::Node;
 use catalog::bound::{Reference, Tree};
+use catalog::objects::parse_name;
 use catalog::partitions::{Bound, End, Strategy};
 use catalog::{Catalog, Column, ConstraintKind, IndexKey, Relation, UserTypeKind};
-use types::numeric::precision_and_scale;
-use types::{Datum, Oid, oid};
+use types::{Datum, Oid};
 
-/// No sequence reaches a number with this many digits.
-const DIGITS_MAX: i128 = 20;
-const UNLIMITED: i128 = 10_i128.pow(DIGITS_MAX as u32);
-/// Expressions and domains are followed to this depth.
-const DEPTH_MAX: usize = 32;
-/// The modifier of `varchar(n)` and `char(n)` is n plus this.
-const LENGTH_HEADER: i32 = 4;
+use super::magnitudes::{
+    DEPTH_MAX, Source, binary, builtin_call, declared_width, integer, last_digits_of_pattern,
+    magnitude_at, magnitude_of_type, text, with_digits, without_casts,
+};
 
 /// The refused values of the sequences of one database, by OID.
 pub fn refused_values(catalog: &Catalog) -> HashMap<Oid, BTreeSet<i128>> {
     let mut found: HashMap<Oid, BTreeSet<i128>> = HashMap::new();
+    let mut by_name: HashMap<&str, Vec<Oid>> = HashMap::new();
+    for sequence in catalog.relations().filter(|relation| relation.sequence.is_some()) {
+        by_name.entry(&sequence.name).or_default().push(sequence.oid);
+    }
     for relation in catalog.relations() {
         if let Some((owner, number)) = relation.sequence.as_ref().and_then(|one| one.owned_by)
             && let Some(table) = catalog.relation(owner)
@@ -42,16 +43,41 @@ pub fn refused_values(catalog: &Catalog) -> HashMap<Oid, BTreeSet<i128>> {
         }
         for column in relation.live_columns() {
             let Some(default) = default_of(catalog, column) else { continue };
-            for reference in &default.references {
-                let (Reference::Relation(oid) | Reference::Object(oid)) = *reference else {
-                    continue;
-                };
+            let bound = default.references.iter().filter_map(|reference| match *reference {
+                Reference::Relation(oid) | Reference::Object(oid) => Some(oid),
+                _ => None,
+            });
+            let names = names_as_text(&default);
+            let named = names.iter().filter_map(|name| by_name.get(name.as_str()));
+            for oid in bound.chain(named.flatten().copied()) {
                 let limits = Limits::with_references(catalog, relation, column);
                 found.entry(oid).or_default().extend(limits.refused(default.expression()));
             }
         }
     }
     found
+}
+
+/// The sequences that a default looks up by name each time, as in `nextval('s'::text)`. The names
+/// lack their schemas, because the search path of the inserting session may choose any of them.
+fn names_as_text(default: &Tree) -> Vec<String> {
+    let mut names = Vec::new();
+    let mut waiting = Vec::from_iter(default.expression());
+    while let Some(node) = waiting.pop() {
+        if let Some(("nextval", arguments)) = builtin_call(node) {
+            let name = arguments.into_iter().find_map(text).and_then(parse_name);
+            names.extend(name.and_then(|mut parts| parts.pop()));
+        } else if let Node::Call(call) = node {
+            waiting.extend(call.arguments.iter().map(|(_, argument)| argument));
+        } else if let Node::Construct { arguments, .. } = node {
+            waiting.extend(arguments);
+        } else if let Node::Assigned(operand) | Node::Cast { operand, .. } = node {
+            waiting.push(operand);
+        } else if let Some((_, left, right)) = binary(node) {
+            waiting.extend([left, right]);
+        }
+    }
+    names
 }
 
 /// The domains that make up a type, outermost first.
@@ -81,6 +107,8 @@ struct Limits {
     magnitudes: BTreeSet<i128>,
     /// The bounds of checks and partitions.
     bounds: Vec<i128>,
+    /// The numbers of digits that patterns allow, whatever text is around them.
+    digits: Vec<i128>,
 }
 
 impl Limits {
@@ -106,9 +134,23 @@ impl Limits {
             let Some(expression) = tree.expression() else { continue };
             let mut own = Limits::default();
             own.add_column(catalog, table, generated);
+            let is_key = table.indexes.iter().filter(|index| table.is_key(index)).any(|index| {
+                index.columns.iter().any(|one| one.key == IndexKey::Column(generated.number))
+            });
+            // The last digits of an id may repeat, unless they are a key.
+            if !is_key && matches!(builtin_call(without_casts(expression)), Some(("right", _))) {
+                continue;
+            }
             let is_id = |node: &Node| is_column(&tree, node, column);
-            let at_id = |magnitude| magnitude_at(&is_id, expression, magnitude, 0);
-            self.magnitudes.extend(own.magnitudes.into_iter().filter_map(at_id));
+            let width = |node: &Node| {
+                let found = table.live_columns().find(|other| is_column(&tree, node, other))?;
+                declared_width(found).filter(|_| found.number != column.number)
+            };
+            let source = Source { is_id: &is_id, width: &width };
+            let bounds = own.bounds.into_iter().map(i128::abs).filter(|bound| *bound > 1);
+            self.digits.extend(own.digits);
+            let at_id = |magnitude| magnitude_at(&source, expression, magnitude, 0);
+            self.magnitudes.extend(own.magnitudes.into_iter().chain(bounds).filter_map(at_id));
         }
     }
 
@@ -159,6 +201,10 @@ impl Limits {
                 && let Some(length) = integer(right)
             {
                 self.magnitudes.insert(with_digits(length - i128::from(operator == "<")));
+            } else if let Some(("~" | "~*", left, right)) = binary(condition)
+                && is_value(left)
+            {
+                self.digits.extend(text(right).and_then(last_digits_of_pattern));
             }
         }
     }
@@ -166,8 +212,10 @@ impl Limits {
     /// The refused values of a sequence that the columns get through `default`, or unchanged.
     fn refused(mut self, default: Option<&Node>) -> Vec<i128> {
         let is_nextval = |node: &Node| matches!(builtin_call(node), Some(("nextval", _)));
+        let source = Source { is_id: &is_nextval, width: &|_| None };
+        self.bounds.extend(self.digits.into_iter().map(with_digits));
         for magnitude in self.magnitudes {
-            let through = default.and_then(|node| magnitude_at(&is_nextval, node, magnitude, 0));
+            let through = default.and_then(|node| magnitude_at(&source, node, magnitude, 0));
             let magnitude = through.unwrap_or(magnitude);
             self.bounds.extend([-magnitude, magnitude]);
         }
@@ -199,143 +247,6 @@ fn referencing<'a>(
 fn is_column(tree: &Tree, node: &Node, column: &Column) -> bool {
     let Node::OwnColumn { field: Some(field), .. } = node else { return false };
     tree.fields.get(*field).is_some_and(|field| field.name == column.name)
-}
-
-fn with_digits(digits: i128) -> i128 {
-    10_i128.pow(digits.clamp(0, DIGITS_MAX) as u32)
-}
-
-fn magnitude_of_type(type_oid: Oid, modifier: i32) -> i128 {
-    match type_oid {
-        oid::INT2 => 1 << 15,
-        oid::INT4 => 1 << 31,
-        oid::FLOAT4 => 1 << f32::MANTISSA_DIGITS,
-        oid::FLOAT8 => 1 << f64::MANTISSA_DIGITS,
-        oid::NUMERIC if let Some((precision, scale)) = precision_and_scale(modifier) => {
-            with_digits((precision - scale).into())
-        }
-        oid::VARCHAR | oid::BPCHAR if modifier > LENGTH_HEADER => {
-            with_digits((modifier - LENGTH_HEADER).into())
-        }
-        _ => UNLIMITED,
-    }
-}
-
-/// The magnitude below which an id must stay, so that `node` stays below `magnitude`. `None` if no
-/// part of `node` is the id.
-fn magnitude_at(
-    is_id: &dyn Fn(&Node) -> bool,
-    node: &Node,
-    magnitude: i128,
-    depth: usize,
-) -> Option<i128> {
-    if is_id(node) {
-        return Some(magnitude);
-    }
-    if depth >= DEPTH_MAX {
-        return None;
-    }
-    let within = |operand: &Node, magnitude| magnitude_at(is_id, operand, magnitude, depth + 1);
-    let without_characters = |count: i128| match magnitude < UNLIMITED {
-        true => magnitude / with_digits(count),
-        false => magnitude,
-    };
-    if let Node::Assigned(operand) = node {
-        return within(operand, magnitude);
-    }
-    if let Node::Cast { operand, ty, .. } = node {
-        return within(operand, magnitude.min(magnitude_of_type(ty.oid, ty.modifier)));
-    }
-    if let Some((operator, left, right)) = binary(node) {
-        if operator == "%" {
-            // The remainder does not grow with the id.
-            return within(left, UNLIMITED);
-        }
-        let beside = |other: &Node| match (operator, integer(other)) {
-            ("*", Some(factor)) => magnitude / factor.abs().max(1),
-            ("/", Some(divisor)) => magnitude.saturating_mul(divisor.abs()).min(UNLIMITED),
-            ("+" | "-", Some(term)) => magnitude - term.abs(),
-            ("||", _) => without_characters(width(other, depth)),
-            _ => magnitude,
-        };
-        return within(left, beside(right)).or_else(|| within(right, beside(left)));
-    }
-    let (name, arguments) = builtin_call(node)?;
-    let cut_to = |digits: Option<i128>| magnitude.min(digits.map_or(UNLIMITED, with_digits));
-    let second = arguments.get(1).copied();
-    let narrowed = match name {
-        "lpad" => cut_to(second.and_then(integer)),
-        "to_char" => {
-            let digits = |format: &str| format.matches(['0', '9']).count() as i128;
-            cut_to(second.and_then(text).map(digits))
-        }
-        // The padding is cut off, so it takes no digits from the id.
-        "right" => {
-            return within(arguments.first()?, UNLIMITED).map(|_| cut_to(second.and_then(integer)));
-        }
-        "concat" | "concat_ws" | "format" => {
-            let widths = Vec::from_iter(arguments.iter().map(|argument| width(argument, depth)));
-            let total: i128 = widths.iter().sum();
-            let beside_others = |(argument, own)| within(argument, without_characters(total - own));
-            return arguments.into_iter().zip(widths).find_map(beside_others);
-        }
-        // A hash does not grow with the id.
-        "md5" => UNLIMITED,
-        _ => magnitude,
-    };
-    arguments.into_iter().find_map(|argument| within(argument, narrowed))
-}
-
-/// The number of characters that `node` is known to add to a text. A placeholder of `format` adds
-/// none.
-fn width(node: &Node, depth: usize) -> i128 {
-    let node = without_casts(node);
-    if let Some(text) = text(node) {
-        return text.replace("%s", "").chars().count() as i128;
-    }
-    if let Some(("||", left, right)) = binary(node)
-        && depth < DEPTH_MAX
-    {
-        return width(left, depth + 1) + width(right, depth + 1);
-    }
-    let Some((name, arguments)) = builtin_call(node) else { return 0 };
-    match (name, &arguments[..]) {
-        ("to_char", [_, format]) => text(format).map_or(0, |text| text.chars().count() as i128),
-        ("lpad" | "rpad" | "left" | "right", [_, length, ..]) => integer(length).unwrap_or(0),
-        _ => 0,
-    }
-}
-
-/// The name and the arguments of a call of a built-in function.
-fn builtin_call(node: &Node) -> Option<(&str, Vec<&Node>)> {
-    let Node::Call(call) = node else { return None };
-    let Callee::Builtin { name, .. } = &call.function else { return None };
-    Some((name.as_str(), call.arguments.iter().map(|(_, argument)| argument).collect()))
-}
-
-/// The name and the operands of a built-in binary operator.
-fn binary(node: &Node) -> Option<(&str, &Node, &Node)> {
-    let Node::Operator { operator: Callee::Builtin { name, .. }, left, right } = node else {
-        return None;
-    };
-    Some((name.as_str(), left.as_deref()?, &**right))
-}
-
-fn without_casts(mut node: &Node) -> &Node {
-    while let Node::Cast { operand, .. } = node {
-        node = operand;
-    }
-    node
-}
-
-fn text(node: &Node) -> Option<&str> {
-    let Node::Constant { value: Value::Text(text), .. } = without_casts(node) else { return None };
-    Some(text)
-}
-
-/// The whole part of a numeric constant that a sequence could reach.
-fn integer(node: &Node) -> Option<i128> {
-    text(node)?.split('.').next()?.parse::<i64>().ok().map(i128::from)
 }
 
 /// The ends of the ranges of `column` that the partitions of `table` cover. `None` if the column

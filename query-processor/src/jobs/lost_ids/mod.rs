@@ -9,6 +9,7 @@
 //! | storage ids of indexes, and of tables with a placement or a home region | may repeat; nothing outside the cluster refers to them |
 
 mod column_limits;
+mod magnitudes;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -156,8 +157,12 @@ pub fn preview(scan: Scan<'_>, skip: Skip, reached: &Reached) -> SqlResult<Summa
 }
 
 /// What `skip` would do to the database in `storage`. Blocks on the disk.
-pub fn preview_stored(storage: &dyn ReadStorage, skip: Skip) -> SqlResult<Summary> {
-    with_scan(storage, |scan| preview(scan, skip, &Reached::default()))
+pub fn preview_stored(
+    storage: &dyn ReadStorage,
+    skip: Skip,
+    reached: &Reached,
+) -> SqlResult<Summary> {
+    with_scan(storage, |scan| preview(scan, skip, reached))
 }
 
 /// Makes this node's job worker look for a requested skip at once.

@@ -235,3 +235,22 @@ async fn single_node_with_a_short_wal_exits_and_is_reset_to_a_new_history() {
     assert_ne!(global::status(&server)["global_id"], global::status(&standby)["global_id"]);
     assert_eq!(rows(&connect(&standby).await, COUNT).await, ["20"]);
 }
+
+/// Checks: Q1
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_reset_skips_beyond_the_sequence_values_in_the_commits_that_it_drops() {
+    let mut server = Server::start(Options::adjudicators(1));
+    insert(&server, 0).await;
+    rows(&connect(&server).await, "create sequence s").await;
+    server.stop();
+    server.restart();
+    insert_notes(&server, 0..5).await;
+    rows(&connect(&server).await, "select setval('s', 5000000000)").await;
+    insert_notes(&server, 5..10).await;
+    server.kill();
+    assert!(wal::flip(&server, &note(2)));
+    reset_wal(&server, &["--skip-sequences", "7"], 0);
+    server.restart();
+    let found = rows(&connect(&server).await, "select nextval('s'), count(*) from t").await;
+    assert_eq!(found, ["5000000008|2"]);
+}

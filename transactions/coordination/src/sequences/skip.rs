@@ -7,14 +7,17 @@
 //! | --- | --- |
 //! | up to a position that the lost commits are known to have reached | 15/16 of the room |
 //! | a number that the operator has chosen | the same, together with that part |
-//! | an estimate | 1/16 of the remaining room, and 1/16 of the way to 2^31 and to 2^53 |
+//! | an estimate | a [share](share) of the remaining room, and of the way to 2^31 and to 2^53 |
 
 use super::Definition;
 use super::counter::{Counter, reserve};
 use crate::lost_ids::Skip;
 
-/// An estimate takes at most the room divided by this. Any skip leaves as much.
+/// Any skip leaves the room divided by this, which is also the least share of an estimate.
 const SHARE_DIVISOR: i128 = 16;
+/// The share grows between estimates with these numbers of bits: loss windows of 20 minutes and of
+/// 11 years.
+const GROWTH_BITS: (f64, f64) = (27.0, 45.0);
 /// Applications keep ids in `int` variables and in JavaScript numbers, which no catalog shows.
 const CLIENT_LIMITS: [i128; 2] = [1 << 31, 1 << 53];
 /// A sequence that is about to pass one of [`CLIENT_LIMITS`] by itself must still skip. It may
@@ -33,6 +36,16 @@ pub struct Advance {
     pub counter: Option<Counter>,
     pub values: u64,
     pub is_limited: bool,
+}
+
+/// How much of `room` an estimate of `values` may take: between a sixteenth and an eighth. The share
+/// keeps growing with the loss window, so that a later restore of the same backup skips beyond the
+/// ids that an earlier one began with.
+fn share(room: i128, values: u64) -> i128 {
+    let (first, last) = GROWTH_BITS;
+    let growth = ((values as f64).log2().clamp(first, last) - first) / (last - first);
+    let least = room / SHARE_DIVISOR;
+    least + (least as f64 * growth) as i128
 }
 
 /// Computes the skip of a sequence. `reached` is a position that it had in the lost commits.
@@ -70,9 +83,10 @@ pub fn advance(
         }
         wanted += i128::from(definition.cache - 1) * CACHED_BLOCKS;
         let least = (LEAST_DISTANCE / step).max(LEAST_VALUES);
+        let share_of = |room| share(room, skip.values);
         let limits = CLIENT_LIMITS.into_iter().filter(|limit| *limit > position);
-        let shares = limits.map(|limit| least.max(values_before(position, limit) / SHARE_DIVISOR));
-        allowed = shares.fold((room - taken) / SHARE_DIVISOR, i128::min);
+        let shares = limits.map(|limit| least.max(share_of(values_before(position, limit))));
+        allowed = shares.fold(share_of(room - taken), i128::min);
     }
     let total = taken + wanted.min(allowed);
     let count = i64::try_from(total).unwrap_or(i64::MAX);
@@ -123,6 +137,22 @@ mod tests {
     }
 
     #[test]
+    fn later_restore_of_one_backup_skips_further() {
+        let first_id = |maximum, hours: f64| {
+            let skip = Skip::new(Cause::Restore, hours * 3_600.0, None).expect("an estimate");
+            after(definition(1, 1, maximum), &[], None, skip).0
+        };
+        for maximum in [i32::MAX.into(), i64::MAX] {
+            let gap = |earlier, later| first_id(maximum, later) - first_id(maximum, earlier);
+            assert!(gap(0.1, 0.2) > 30_000_000);
+            assert!(gap(24.0, 48.0) > 7_000_000);
+            assert!(gap(720.0, 721.0) > 10_000);
+            assert!(first_id(maximum, 1e9) < 1 << 28);
+        }
+        assert!(first_id(32_767, 48.0) - first_id(32_767, 24.0) > 100);
+    }
+
+    #[test]
     fn known_position_and_chosen_number_may_take_most_of_the_room() {
         let small = definition(1, 1, 1_600);
         let chosen = |values| Skip { values, is_estimate: false, ..ESTIMATE };
@@ -135,14 +165,16 @@ mod tests {
 
     #[test]
     fn many_skips_stay_below_the_limits_of_clients() {
-        let huge = Skip { values: u64::MAX, ..ESTIMATE };
-        for (start, limit) in [(1, 1 << 31), (1 << 31, 1 << 53)] {
-            let definition = definition(1, start, i64::MAX);
-            let mut counter = Counter::new(&definition);
-            for _ in 0..80 {
-                counter = advance(counter, &definition, &[], None, huge).counter.expect("room");
+        for (values, skips) in [(1 << 27, 80), (u64::MAX, 40)] {
+            let skip = Skip { values, ..ESTIMATE };
+            for (start, limit) in [(1, 1 << 31), (1 << 31, 1 << 53)] {
+                let definition = definition(1, start, i64::MAX);
+                let mut counter = Counter::new(&definition);
+                for _ in 0..skips {
+                    counter = advance(counter, &definition, &[], None, skip).counter.expect("room");
+                }
+                assert!(next(counter, &definition) < limit);
             }
-            assert!(next(counter, &definition) < limit);
         }
         let near = definition(1, (1 << 31) - 5, i64::MAX);
         assert_eq!(after(near, &[], None, ESTIMATE), ((1 << 31) + 999_995, true));

@@ -40,7 +40,13 @@ pub struct Survey {
     /// Indexed by journal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub applied: Vec<AppliedEntries>,
+    /// Where the logged commits after `watermark` have left the sequences.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sequences: SequencePositions,
 }
+
+/// By the OID of a sequence: the last known commit that moved it, and its position after that.
+pub type SequencePositions = BTreeMap<u32, (Timestamp, i64)>;
 
 /// What a survivor's storage has applied of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +115,9 @@ pub struct Plan {
     /// The highest term that a survivor has seen in any journal.
     pub term: u64,
     pub survivors: BTreeSet<u32>,
+    /// Where the commits after `cut` have left the sequences, as far as any survivor has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sequences: SequencePositions,
 }
 
 impl Plan {
@@ -128,8 +137,16 @@ impl Plan {
         let logged = logs.map(|log| log.last_commit).min();
         let applied = surveys.values().map(|survey| survey.watermark).max();
         let terms = surveys.values().flat_map(|survey| &survey.logs).map(|log| log.term);
+        let cut = logged.max(applied).unwrap_or_default();
+        let mut sequences = SequencePositions::new();
+        let moves = surveys.values().flat_map(|survey| &survey.sequences);
+        for (oid, moved) in moves.filter(|(_, (tau, _))| *tau > cut) {
+            let latest = sequences.entry(*oid).or_insert(*moved);
+            *latest = Ord::max(*latest, *moved);
+        }
         Plan {
-            cut: logged.max(applied).unwrap_or_default(),
+            cut,
+            sequences,
             term: terms.max().unwrap_or(0),
             survivors: surveys.keys().copied().collect(),
             sources,
@@ -200,7 +217,21 @@ mod tests {
             ..LogSummary::default()
         };
         let (watermark, logs) = (Timestamp(watermark), logs.iter().map(log).collect());
-        Survey { role, watermark, logs, applied: Vec::new() }
+        Survey { role, watermark, logs, applied: Vec::new(), sequences: BTreeMap::new() }
+    }
+
+    #[test]
+    fn plan_has_the_last_position_of_each_sequence_in_the_dropped_commits() {
+        let with = |moves: &[(u32, u64, i64)]| {
+            let moves = moves.iter().map(|(oid, tau, at)| (*oid, (Timestamp(*tau), *at)));
+            let logs = [(1, 5, 10), (1, 9, 40)];
+            Survey { sequences: moves.collect(), ..survey(Role::Full, 5, &logs) }
+        };
+        let first = with(&[(7, 30, -9), (8, 10, 4), (9, 11, 1)]);
+        let plan = Plan::new(&BTreeMap::from([(1, first), (2, with(&[(7, 20, -3)]))]));
+        assert_eq!(plan.cut, Timestamp(10));
+        let expected = [(7, (Timestamp(30), -9)), (9, (Timestamp(11), 1))];
+        assert_eq!(plan.sequences, BTreeMap::from(expected));
     }
 
     #[test]

@@ -12,7 +12,8 @@ use tests::{Server, command, forming};
 use super::{catch_up, run, small};
 
 /// Each table's ids have another limit.
-const TABLES: [(&str, &str); 22] = [
+#[rustfmt::skip]
+const TABLES: [(&str, &str); 32] = [
     ("big", "(id bigserial primary key)"),
     ("tiny", "(id smallserial primary key)"),
     ("falling", "(id int generated always as identity (increment -70) primary key)"),
@@ -20,6 +21,8 @@ const TABLES: [(&str, &str); 22] = [
     ("cached", "(id bigint generated always as identity (cache 1000000) primary key)"),
     ("cycling", "(id int generated always as identity (maxvalue 9000 cycle) primary key)"),
     ("narrow", "(id smallint default nextval('narrow_s') primary key)"),
+    ("by_name", "(id smallint default nextval('named_s'::text) primary key)"),
+    ("by_path", "(id text default lpad(nextval('public.PATH_s'::text)::text, 4) primary key)"),
     ("digits", "(id numeric(4) default nextval('digits_s') primary key)"),
     ("padded", "(id text default 'N' || lpad(nextval('padded_s')::text, 4, '0') primary key)"),
     ("scaled", "(id int default nextval('scaled_s') * 100000 + 7 primary key)"),
@@ -32,6 +35,14 @@ const TABLES: [(&str, &str); 22] = [
     ("short", "(id text default 'N' || nextval('short_s') check (length(id) <= 5))"),
     ("coded", "(id bigserial, code text generated always as (lpad(id::text, 4)) stored unique)"),
     ("derived", "(id serial, scaled int generated always as (id * 100000) stored)"),
+    ("modulo", "(id bigint generated always as identity (start 32000), part smallint generated always as (mod(id, 16)) stored)"),
+    ("masked", "(id bigint generated always as identity (start 32000), part smallint generated always as (id & 15) stored)"),
+    ("suffixed", "(id bigint generated always as identity (start 99000), tail text generated always as (right(id::text, 5)) stored)"),
+    ("regional", "(id bigserial, area char(4) default 'EMEA', code varchar(10) generated always as (area || '-' || id::text) stored)"),
+    ("defaulted", "(id bigserial, code varchar(5) generated always as (coalesce(id::text, '')) stored)"),
+    ("doubled", "(id bigserial, twice bigint generated always as (id * 2) stored check (twice < 90000))"),
+    ("yearly", "(id varchar(14) default 'INV-' || extract(year from now()) || '-' || nextval('yearly_s'))"),
+    ("matched", "(id text default 'N' || nextval('matched_s') check (id ~ '^N[0-9]{1,5}$'))"),
     ("grandparent", "(id bigserial primary key)"),
     ("parent", "(id bigserial primary key)"),
     ("parted", "(id bigserial primary key) partition by range (id)"),
@@ -59,7 +70,8 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
     let mut old = Server::start(small());
-    let sequences = "narrow digits padded scaled typed joined filled dated trailing short";
+    let sequences = "narrow digits padded scaled typed joined filled dated trailing short \
+                     named path yearly matched";
     let create = |name| format!("create sequence {name}_s");
     let mut schema = Vec::from_iter(sequences.split(' ').map(create));
     schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
