@@ -22,10 +22,8 @@ use admin::{backup, cert, check, restore, safe_to_stop, status};
 use clap::{Args, Parser, Subcommand};
 use data_directory::origin::Method;
 use exit::{Code, Exit};
-use membership::member::identity::ClusterConfig;
 use units::parse_duration;
 
-use self::start_options::region;
 pub use self::start_options::{StartOptions, validate_home_regions};
 use crate::{logging, server};
 
@@ -63,10 +61,6 @@ enum Command {
     SupportBundle(admin::support_bundle::SupportBundleOptions),
     /// Print the connection URL of the local node.
     Url(UrlOptions),
-    /// Initialize a new cluster, as `start --init` does. Also works while a node started with --join is
-    /// waiting on the directory. The node's options take precedence.
-    #[command(hide = true)]
-    Init(InitOptions),
     /// List, drain and decommission nodes.
     #[command(subcommand)]
     Node(NodeCommand),
@@ -85,9 +79,6 @@ enum Command {
     Clone(restore::RestoreOptions),
     /// Move a running PostgreSQL database into the cluster: copy it, follow it, and cut over.
     Import(Box<import::ImportCommand>),
-    /// Switch a running node's query processors to another binary without disconnecting clients.
-    #[command(hide = true)]
-    Upgrade(UpgradeOptions),
     /// Serve stable writer and reader addresses, as a TCP proxy and as DNS.
     Endpoint(Box<endpoint::EndpointOptions>),
     /// Upgrade through a standby that runs another binary: create it, switch to it, or switch back.
@@ -193,9 +184,6 @@ struct ConsistencyOptions {
 struct StatusOptions {
     #[command(flatten)]
     node: NodeOptions,
-    /// The earlier form of --server http://HOST:PORT. It overrides --data-dir and --server.
-    #[arg(long, hide = true, value_name = "HOST:PORT")]
-    http_addr: Option<String>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -214,16 +202,6 @@ struct UrlOptions {
 }
 
 #[derive(Debug, Args)]
-struct UpgradeOptions {
-    /// Binary to run query processors from, until the node stops or its --qp-binary changes.
-    #[arg(long, value_name = "FILE")]
-    binary: PathBuf,
-    /// The data directory of the node.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    data_dir: PathBuf,
-}
-
-#[derive(Debug, Args)]
 struct QueryProcessorOptions {
     #[arg(long, default_value = "warn")]
     log_level: String,
@@ -238,22 +216,6 @@ struct QueryProcessorOptions {
     /// Print the identifier of the protocol with the node, and exit.
     #[arg(long)]
     protocol: bool,
-}
-
-#[derive(Debug, Args)]
-struct InitOptions {
-    /// The data directory of the first node.
-    #[arg(long, env = "QUORATE_DATA_DIR", default_value = "quorate-data", value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Adjudicator shards, 1 to 256 [default: 4].
-    #[arg(long, env = "QUORATE_ADJUDICATORS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
-    adjudicators: Option<u32>,
-    /// Regions that tables can use as their home region.
-    #[arg(long, env = "QUORATE_HOME_REGIONS", value_delimiter = ',', value_parser = region, value_name = "NAME,...")]
-    home_regions: Vec<String>,
-    /// Initialize for nodes that run with --insecure.
-    #[arg(long, env = "QUORATE_INSECURE")]
-    insecure: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -307,10 +269,6 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         Command::Demo(options) => demo::run(options).await,
         Command::Endpoint(options) => endpoint::run(*options).await.map(|()| ExitCode::SUCCESS),
         Command::Status(options) => show(options, status::Part::Node).await,
-        Command::Upgrade(options) => {
-            admin::upgrade::run(&options.data_dir, &options.binary)?;
-            Ok(ExitCode::SUCCESS)
-        }
         Command::QueryProcessor(options) if options.protocol => {
             backup::print_line(crate::binary::PROTOCOL);
             Ok(ExitCode::SUCCESS)
@@ -347,10 +305,6 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
             manual::print_completions(shell).map(|()| ExitCode::SUCCESS)
         }
         Command::Man { directory } => manual::write_pages(&directory).map(|()| ExitCode::SUCCESS),
-        Command::Init(options) => {
-            init(&options).await?;
-            Ok(ExitCode::SUCCESS)
-        }
         Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,
         Command::Node(NodeCommand::Status(options)) => show(options, status::Part::Journals).await,
         Command::Node(NodeCommand::SafeToStop(options)) => {
@@ -371,29 +325,8 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
 }
 
 async fn show(options: StatusOptions, part: status::Part) -> Result<ExitCode, Exit> {
-    let address = options.http_addr.as_deref();
-    status::run(&options.node, address, options.json, options.wait, part).await?;
+    status::run(&options.node, options.json, options.wait, part).await?;
     Ok(ExitCode::SUCCESS)
-}
-
-#[expect(clippy::print_stdout, reason = "the new cluster's id is this command's output")]
-async fn init(options: &InitOptions) -> Result<(), Exit> {
-    let config = ClusterConfig {
-        adjudicators: options.adjudicators,
-        home_regions: validate_home_regions(&options.home_regions)?,
-        secure: !options.insecure,
-    };
-    let identity = data_directory::initialize(&options.data_dir, &config)?;
-    data_directory::wait_until_init_is_confirmed(&options.data_dir, &identity).await?;
-    let created = data_directory::identity(&options.data_dir).unwrap_or(identity);
-    if config.adjudicators.is_some_and(|asked| asked != created.adjudicators)
-        || !config.home_regions.is_empty() && config.home_regions != created.home_regions
-        || options.insecure && created.secure
-    {
-        eprintln!("quorate init: warning: the node was started with other options, which apply");
-    }
-    println!("cluster {}, node {}", created.cluster_id, created.node_id);
-    Ok(())
 }
 
 /// The node's stored password is that of `admin`, so for another role PGPASSWORD comes first.

@@ -20,19 +20,6 @@ The caches and `--transaction-memory` are reduced if they do not fit `--max-memo
 whose default is raised on small machines; see [sizing](../operating/sizing.md#memory).
 ";
 
-const OLDER_FORMS: &str = "
-## Older forms
-
-These still work, but `--help-all` does not list them.
-
-| older form | use instead | difference |
-| --- | --- | --- |
-| `quorate init` | `--init` | takes an address at which nothing listens for a new node, so it cannot see a cluster whose nodes are all stopped |
-| `quorate upgrade --binary FILE` | `--qp-binary` | recycles at once; applies until the node stops or `--qp-binary` changes |
-| `--row-cache` | `--cache` | sets the base of 256 MiB to which `--cache` is added |
-| `--lock-lease`, `--advisory-lock-lease`, `--ddl-lease`, `--large-commit-lease` | `--lease` | each overrides `--lease` for one kind |
-";
-
 const METRICS_INTRODUCTION: &str = "\
 # Metrics
 
@@ -92,7 +79,7 @@ fn options_page_is_up_to_date() {
         page += &format!("\n## {heading}\n\n| option | variable | default | meaning |\n");
         page += &format!("| --- | --- | --- | --- |\n{rows}");
     }
-    check_page("options.md", &(page + OLDER_FORMS));
+    check_page("options.md", &page);
 }
 
 #[test]

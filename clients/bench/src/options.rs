@@ -22,7 +22,7 @@ pub enum WorkloadName {
     Bank,
     /// The TPC-B-like transaction of pgbench, on pgbench's tables
     Tpcb,
-    /// The five transactions of TPC-C; --check verifies its consistency conditions
+    /// The five transactions of TPC-C; --verify verifies its consistency conditions
     Tpcc,
     /// Concurrent increments of one row; rounds alternate between a plain column and a merge =
     /// delta column
@@ -82,7 +82,7 @@ Examples:
       --timeout 1s --max-tries 4 --report overload.html
 
   TPC-C with ten warehouses, its conditions verified before and after:
-    quorate bench tpcc --warehouses 10 --clients 16 --seconds 120 --load --check
+    quorate bench tpcc --warehouses 10 --clients 16 --duration 120 --init --verify
 
   Against another server, with its certificate verified, as JSON:
     quorate bench tpcb --init --url postgresql://admin@db1:5432/postgres \\
@@ -141,7 +141,7 @@ pub struct BenchOptions {
     #[arg(short = 'c', long, default_value_t = 8, value_name = "N", help_heading = "Load")]
     pub clients: usize,
     /// How long to measure: 500ms, 30s, 5m, 1h
-    #[arg(short = 'T', long, visible_alias = "seconds", default_value = "10s",
+    #[arg(short = 'T', long, default_value = "10s",
           value_parser = parse_duration, value_name = "TIME", help_heading = "Load")]
     pub duration: Duration,
     /// How long to run before measuring
@@ -167,7 +167,7 @@ pub struct BenchOptions {
     #[arg(long, value_name = "N", help_heading = "Load")]
     pub seed: Option<u64>,
     /// Create and fill the tables before the run
-    #[arg(long, visible_alias = "load", help_heading = "Load")]
+    #[arg(long, help_heading = "Load")]
     pub init: bool,
 
     /// kv: number of keys; multi-region: keys per region; app: customers and products; queue:
@@ -220,7 +220,7 @@ pub struct BenchOptions {
     /// and matches the balances. tpcb: the four sums agree. tpcc: consistency conditions 3.3.2.1 to
     /// 3.3.2.12, also before the run. This is the default for bank; counter, multi-region, app and
     /// queue always verify
-    #[arg(long, visible_alias = "check", help_heading = "Report")]
+    #[arg(long, help_heading = "Report")]
     pub verify: bool,
     /// bank: check only the total. Verifying keeps every balance and transfer in memory
     #[arg(long, conflicts_with = "verify", help_heading = "Report")]
@@ -481,7 +481,7 @@ mod tests {
         assert!(parse("bank --verify --rate 100/s").expect("parses").validate().is_ok());
         let verifies = |words| parse(words).expect("parses").verifies();
         assert_eq!(["bank", "bank --no-verify", "tpcb"].map(verifies), [true, false, false]);
-        let tpcc = parse("tpcc --warehouses 10 --clients 16 --seconds 120 --load --check --json");
+        let tpcc = parse("tpcc --warehouses 10 --clients 16 --duration 120 --init --verify --json");
         let tpcc = tpcc.expect("parses");
         assert!(tpcc.validate().is_ok() && tpcc.init && tpcc.verify);
         assert_eq!(tpcc.duration, Duration::from_secs(120));

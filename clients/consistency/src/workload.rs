@@ -17,7 +17,6 @@ use crate::set::Set;
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
     /// Appends to lists, and reads them by key, index, range and join
-    #[value(alias = "append")]
     ListAppend,
     /// Reads, writes and compare-and-set on single rows
     Register,

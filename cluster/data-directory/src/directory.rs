@@ -28,8 +28,7 @@ pub(crate) const IDENTITY: SmallFile<'_> = SmallFile {
     },
 };
 const LOCK: &str = "lock";
-/// The temporary file to which `quorate init` writes the identity. The file is then hard-linked
-/// under its final name.
+/// A draft of the identity, which an interrupted initialization may have left.
 const INIT_DRAFT: &str = "founding";
 /// The folder of the node's certificates, unless `--certs-dir` names another.
 pub const CERTIFICATES: &str = "certs";
@@ -136,27 +135,24 @@ impl DirectoryLock {
         Ok(Some(identity))
     }
 
-    /// Whether `quorate init` has run on the directory and no node has stored anything in it yet.
+    /// Whether the directory has the identity of a new cluster's first node, but no data yet.
     pub fn is_init_pending(&self) -> bool {
         let is_unused = ["journal", "storage"].iter().all(|name| !self.path.join(name).exists());
         is_unused && read_identity(&self.path).is_ok_and(|identity| identity.joined.is_none())
     }
 
-    /// Replaces the identity that `quorate init` has written. Call this only if
-    /// [`DirectoryLock::is_init_pending`] is true.
+    /// Replaces the identity. Call this only if [`DirectoryLock::is_init_pending`] is true.
     pub fn amend_init(&self, identity: &Identity) -> Result<(), Exit> {
         IDENTITY.write(&self.path, identity.to_json().as_bytes())
     }
 
-    /// Undoes `quorate init` by removing the identity file. Call this only if
-    /// [`DirectoryLock::is_init_pending`] is true.
+    /// Removes the identity file. Call this only if [`DirectoryLock::is_init_pending`] is true.
     pub fn undo_init(&self) -> Result<(), Exit> {
         IDENTITY.remove(&self.path)
     }
 
     /// Opens the directory of a node that a cluster has just admitted, and stores `identity` in it.
-    /// This overwrites any identity left by a concurrent `quorate init`, or by an ephemeral node
-    /// that has left its cluster.
+    /// This overwrites any identity left by an ephemeral node that has left its cluster.
     pub fn open_admitted(
         self,
         config: &ClusterConfig,
@@ -262,62 +258,6 @@ pub fn check_restorable(path: &Path) -> Result<(), Exit> {
     Err(Exit::new(Code::DataDirectory, message))
 }
 
-/// Writes the identity of a new cluster to the directory. This also works while a node started with
-/// `--join` is running on the directory and waiting to join.
-pub fn initialize(path: &Path, config: &ClusterConfig) -> Result<Identity, Exit> {
-    let identity_file = path.join(IDENTITY.name);
-    std::fs::create_dir_all(path).map_err(|e| from_io(path, "create", &e))?;
-    let taken = || {
-        Exit::new(Code::DataDirectory, format!("{} already belongs to a cluster", path.display()))
-    };
-    if IDENTITY.exists(path) {
-        return Err(taken());
-    }
-    if !is_empty(path)? {
-        let message = format!("{} is not empty and not a Quorate data directory", path.display());
-        return Err(Exit::new(Code::DataDirectory, message));
-    }
-    let identity = Identity::new_cluster(config);
-    let draft = path.join(INIT_DRAFT);
-    write_private(&draft, &IDENTITY.with_trailer(0, identity.to_json().as_bytes()))?;
-    let linked =
-        std::fs::hard_link(&draft, &identity_file).and_then(|()| File::open(path)?.sync_all());
-    let _ = std::fs::remove_file(&draft);
-    match linked {
-        Ok(()) => Ok(identity),
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(taken()),
-        Err(error) => Err(from_io(&identity_file, "write", &error)),
-    }
-}
-
-/// Called after `quorate init`. A node may already be running on the directory and waiting to join.
-/// If so, this function waits until that node has either accepted or removed the identity that
-/// [`initialize`] wrote.
-pub async fn wait_until_init_is_confirmed(path: &Path, identity: &Identity) -> Result<(), Exit> {
-    const TIMEOUT: Duration = Duration::from_secs(60);
-    const POLL_INTERVAL: Duration = Duration::from_millis(50);
-    let begun = std::time::Instant::now();
-    loop {
-        let is_decided =
-            is_unlocked(path) || !path.join(LOCK).exists() || path.join("storage").exists();
-        let current = read_identity(path);
-        if !current.is_ok_and(|current| current.cluster_id == identity.cluster_id) {
-            let message = "no new cluster was created: a node in the --join list already belongs to a cluster, is \
-                           creating one, or cannot reach this node; this node's log names it";
-            return Err(Exit::new(Code::DataDirectory, message));
-        }
-        if is_decided {
-            return Ok(());
-        }
-        if begun.elapsed() > TIMEOUT {
-            let message = "a node in the --join or --standby-of list does not answer; the \
-                           node keeps asking, and its log names the address";
-            return Err(Exit::new(Code::NotReady, message));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// Durably updates the identity file of a directory that this process has locked.
 pub fn update(path: &Path, change: impl FnOnce(&mut Identity)) -> Result<Identity, Exit> {
     static UPDATING: Mutex<()> = Mutex::new(());
@@ -409,7 +349,7 @@ pub fn describe_starting(path: &Path) -> Option<String> {
         } else if IDENTITY.exists(path) {
             "is starting or stopping; see its log"
         } else {
-            "is waiting to join a cluster; to create a new cluster, run on one node: quorate init"
+            "is waiting to join a cluster; to create a new cluster, restart one node with --init"
         };
     Some(format!("the node on {} {state}", path.display()))
 }
@@ -563,9 +503,6 @@ mod tests {
         let again = DataDirectory::open(&path, None, true).expect("unlocked");
         assert_eq!((again.identity.cluster_id, again.identity.adjudicators), (id, 2));
         drop(again);
-        let config = ClusterConfig { secure: true, ..ClusterConfig::default() };
-        let taken = initialize(&path, &config).expect_err("already initialized");
-        assert!(taken.message.contains("already"), "{}", taken.message);
         std::fs::write(path.join(IDENTITY.name), r#"{"format": 99}"#).expect("writable");
         let newer = DataDirectory::open(&path, None, true).err().expect("newer");
         assert!(newer.message.contains("newer"));
@@ -573,7 +510,6 @@ mod tests {
         std::fs::create_dir(&foreign).expect("writable");
         std::fs::write(foreign.join("x"), "x").expect("writable");
         assert!(DataDirectory::open(&foreign, None, true).is_err());
-        assert!(initialize(&foreign, &config).is_err());
     }
 
     #[test]
@@ -590,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn init_works_on_directory_locked_by_a_joining_node() {
+    fn directory_with_only_an_identity_keeps_its_cluster_and_options() {
         let parent = tempfile::tempdir().expect("temporary directory");
         let path = parent.path().join("data");
         let waiting = DirectoryLock::take(&path).expect("new");
@@ -598,7 +534,9 @@ mod tests {
         let homes = vec!["eu".to_owned(), "us".to_owned()];
         let config =
             ClusterConfig { adjudicators: Some(2), home_regions: homes.clone(), secure: false };
-        let identity = initialize(&path, &config).expect("initialized");
+        let identity = Identity::new_cluster(&config);
+        waiting.amend_init(&identity).expect("written");
+        assert!(waiting.is_init_pending());
         assert_eq!((identity.format, identity.shards().shard_count()), (NEWEST_FORMAT, 4));
         let other = || panic!("the directory is not new any more");
         let directory = waiting.open(&ClusterConfig::default(), other).expect("initialized");

@@ -36,6 +36,5 @@ pub mod small_files;
 pub use directory::{
     CERTIFICATES, CONFIGURATION, DataDirectory, DirectoryLock, MAPS_FILE, PASSWORD_FILE,
     RULES_FILE, Running, attribute_to_corruption, check_restorable, describe_starting, identity,
-    initialize, is_decommissioned, removed_message, role, running, update,
-    wait_until_init_is_confirmed,
+    is_decommissioned, removed_message, role, running, update,
 };

@@ -47,6 +47,6 @@ mod tests {
         let (common, all) = (shown("--help"), shown("--help-all"));
         assert_eq!(common.len(), COMMON.len() + ["config", HELP_ALL].len(), "{common:?}");
         assert!(common.iter().all(|name| all.contains(name)));
-        assert!(all.contains(&"lease".to_owned()) && !all.contains(&"lock-lease".to_owned()));
+        assert!(all.contains(&"lease".to_owned()) && !all.contains(&"verify-plans".to_owned()));
     }
 }

@@ -248,12 +248,9 @@ pub struct StartOptions {
     /// limit [default: 60% of RAM or of the container's limit].
     #[arg(long, env = "QUORATE_MAX_MEMORY", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub max_memory: Option<u64>,
-    /// Memory for storage's pages and files, in addition to a base of 256MiB.
-    #[arg(long, env = "QUORATE_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
+    /// Memory for storage's pages and files.
+    #[arg(long, env = "QUORATE_CACHE", default_value = "512MiB", value_parser = parse_size, value_name = "SIZE", help_heading = "Tuning")]
     pub cache: u64,
-    /// The base to which --cache is added.
-    #[arg(long, env = "QUORATE_ROW_CACHE", default_value = "256MiB", value_parser = parse_size, value_name = "SIZE", hide = true)]
-    pub row_cache: u64,
     /// Pause between the background passes that verify the storage files and compare the replicas;
     /// at least 1s, or "never".
     #[arg(long, env = "QUORATE_SCRUB_INTERVAL", default_value = "6h", value_parser = scrub_interval, value_name = "TIME", help_heading = "Tuning")]
@@ -297,6 +294,9 @@ pub struct StartOptions {
     /// For tests: divide the hours and days after which outcomes, events and backups expire by N.
     #[arg(long, value_name = "N", hide = true)]
     pub shorten_timers: Option<NonZeroU32>,
+    /// For tests: recycle the query processors on SIGUSR1.
+    #[arg(long, hide = true)]
+    pub recycle_on_signal: bool,
     /// For tests: plan again at each use of a cached plan, and fail if the plans differ.
     #[arg(long, env = "QUORATE_VERIFY_PLANS", hide = true)]
     pub verify_plans: bool,

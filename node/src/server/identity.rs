@@ -124,7 +124,6 @@ pub async fn open_directory(
         secure: !options.insecure,
     };
     let lock = DirectoryLock::take(&options.data_dir)?;
-    let was_initialized = lock.is_init_pending();
     let admission = join_if_new(options, request, listener, &lock).await?;
     let mut directory = match &admission {
         Some(admission) => lock.open_admitted(&config, admission.identity().clone())?,
@@ -133,7 +132,7 @@ pub async fn open_directory(
             lock.open(&config, || identity)?
         }
         None => {
-            apply_options_after_init(options, &config, &lock, was_initialized).await?;
+            apply_options_after_init(options, &config, &lock).await?;
             lock.open(&config, || Identity::new_cluster(&config))?
         }
     };
@@ -166,20 +165,17 @@ async fn first_identity(options: &StartOptions, config: &ClusterConfig) -> Resul
     }
 }
 
-/// `quorate init` does not know the node's options. So the node creates the cluster that it was started
-/// for, and takes from the command only the cluster's id and what its own options leave open.
-///
-/// `was_initialized` says that the command ran before this start. `--insecure` then does not undo its choice
-/// of TLS and passwords, and opening the directory fails.
+/// A directory that has an identity but no data yet gets the cluster that the node is started for.
+/// The identity gives only the cluster's id, and what the node's options leave open. But
+/// `--insecure` does not undo its choice of TLS and passwords, and opening the directory then fails.
 async fn apply_options_after_init(
     options: &StartOptions,
     config: &ClusterConfig,
     lock: &DirectoryLock,
-    was_initialized: bool,
 ) -> Result<(), Exit> {
     let pending = lock.identity()?.filter(|one| lock.is_init_pending() && one.standby_of.is_none());
     let Some(pending) = pending else { return Ok(()) };
-    if was_initialized && pending.secure && !config.secure {
+    if pending.secure && !config.secure {
         return Ok(());
     }
     let mut config = config.clone();
@@ -228,8 +224,6 @@ async fn join_if_new(
     let initializer = Initializer {
         join: &options.join,
         has_init_flag: options.init,
-        node_addr: *options.node_addr,
-        is_named: options.node_addr.name().is_some() && !options.insecure,
         lock,
         transport: &transport,
     };
@@ -239,7 +233,7 @@ async fn join_if_new(
         never = answer_while_waiting(transport.clone(), listener) => match never {},
         never = keep_current(&source, &security) => match never {},
         confirmed = initializer.confirm(), if is_initialized => return confirmed.map(|()| None),
-        created = initializer.wait_for_init(), if may_create => return created.map(|()| None),
+        () = initializer.wait_for_init(), if may_create => return Ok(None),
         admission = admitted, if !is_initialized => admission?,
     };
     let own = known.map(|known| known.cluster_id).or(rejoin.map(|(rejoin, _)| rejoin.cluster_id));

@@ -39,14 +39,13 @@ const ARENA_KIB: c_long = 64 << 10;
 
 /// Lowers the caches and `--transaction-memory` so that they fit the node's memory limit.
 pub fn fit(options: &mut StartOptions, node_bytes: u64) {
-    let wanted = [options.cache, options.row_cache];
-    let fitted = fitted_caches(wanted, node_bytes);
-    if fitted != wanted {
-        [options.cache, options.row_cache] = fitted;
-        let (limit_mib, caches_mib) = (node_bytes >> 20, fitted.iter().sum::<u64>() >> 20);
+    let room = room_for_caches(node_bytes);
+    if options.cache > room {
+        options.cache = room;
+        let (limit_mib, caches_mib) = (node_bytes >> 20, room >> 20);
         tracing::warn!(limit_mib, caches_mib, "the caches are reduced to fit the memory limit");
     }
-    let working = node_bytes.saturating_sub(options.cache.saturating_add(options.row_cache));
+    let working = node_bytes - options.cache;
     let write_set_bytes = (working / WRITE_SET_FRACTION).max(WRITE_SET_BYTES_MIN);
     if write_set_bytes < options.transactions.transaction_memory {
         options.transactions.transaction_memory = write_set_bytes;
@@ -70,18 +69,13 @@ pub fn keep_freed_memory(milliseconds: c_long) {
     }
 }
 
-fn fitted_caches(wanted: [u64; 2], node_bytes: u64) -> [u64; 2] {
-    let room = node_bytes.saturating_sub(WORKING_BYTES).max(node_bytes / LEAST_CACHE_FRACTION);
-    let total: u128 = wanted.into_iter().map(u128::from).sum();
-    match total > room.into() {
-        true => wanted.map(|bytes| (u128::from(bytes) * u128::from(room) / total) as u64),
-        false => wanted,
-    }
+fn room_for_caches(node_bytes: u64) -> u64 {
+    node_bytes.saturating_sub(WORKING_BYTES).max(node_bytes / LEAST_CACHE_FRACTION)
 }
 
 pub fn budget(options: &StartOptions) -> Budget {
-    let caches = options.cache.saturating_add(options.row_cache);
-    let node = options.max_memory.or_else(|| Some(default_node_bytes(available_bytes()?, caches)));
+    let node =
+        options.max_memory.or_else(|| Some(default_node_bytes(available_bytes()?, options.cache)));
     let default = rollout::options::default_statement_memory(options.query_memory);
     let statement = options.max_statement_memory.unwrap_or(default);
     let limit = |bytes: u64| usize::try_from(bytes).ok().filter(|bytes| *bytes > 0);
@@ -93,8 +87,7 @@ pub fn budget(options: &StartOptions) -> Budget {
 
 /// The memory of commits between the journals and storage's files. `options` must be [fitted](fit).
 pub fn commit_budget(options: &StartOptions, role: Role) -> CommitBudget {
-    let caches = options.cache.saturating_add(options.row_cache);
-    CommitBudget::new(role, Budget::installed().node_bytes as u64, caches)
+    CommitBudget::new(role, Budget::installed().node_bytes as u64, options.cache)
 }
 
 fn default_node_bytes(available: u64, caches: u64) -> u64 {
@@ -163,11 +156,9 @@ mod tests {
     }
 
     #[test]
-    fn caches_shrink_in_proportion_to_leave_working_memory() {
-        const MIB: u64 = 1 << 20;
-        let fitted = |limit| fitted_caches([384 * MIB, 128 * MIB], limit).map(|bytes| bytes / MIB);
-        assert_eq!([fitted(u64::MAX), fitted(768 * MIB)], [[384, 128]; 2]);
-        assert_eq!([fitted(512 * MIB), fitted(256 * MIB)], [[192, 64], [48, 16]]);
+    fn caches_shrink_to_leave_working_memory() {
+        let rooms = [768, 512, 256].map(|limit_mib| room_for_caches(limit_mib << 20) >> 20);
+        assert_eq!(rooms, [512, 256, 64]);
     }
 
     #[test]

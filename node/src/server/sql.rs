@@ -25,7 +25,7 @@ use crate::cli::StartOptions;
 use crate::server::access::{Access, CurrentAccess};
 use crate::sql::flow_control::{FlowControl, Pacer};
 use crate::sql::node_view::View;
-use crate::sql::processors::{self, Isolation, Processors};
+use crate::sql::processors::{Isolation, Processors};
 use crate::sql::{bootstrap, peers};
 
 /// Starts the SQL services, and returns a function that opens the gateway. Also returns the admin
@@ -54,11 +54,6 @@ pub(super) async fn start(
     restart::reap_inherited_children();
     let processors = Processors::start(options, &services, status.installed.clone()).await?;
     peers::connect(member, &server.rpc, &services);
-    processors::serve_control_socket(
-        &directory.path,
-        processors.clone(),
-        server.audit.log.clone(),
-    )?;
     let (membership, sessions) = (member.membership().clone(), status.sessions.clone());
     member.pusher().expect_readers_while(move || {
         membership::transfer::streams::regions::are_several(&membership)
@@ -137,7 +132,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
         table_lock_lease: transactions.ddl_lease(),
         advisory_lock_lease: transactions.advisory_lock_lease(),
         query_memory: bytes(options.query_memory),
-        cache_bytes: bytes(options.cache.saturating_add(options.row_cache)),
+        cache_bytes: bytes(options.cache),
         kept_memory: kept_memory(options),
         statement_threads: options.statement_threads.map(|threads| threads.get() as usize),
         spill_directory,
@@ -188,7 +183,7 @@ fn commit_path(server: &Server, storage: Arc<StagedStorage>, node: Arc<View>) ->
 /// what the caches leave. The caches count for at most half of the node's limit.
 fn kept_memory(options: &StartOptions) -> usize {
     let node = limits::Budget::installed().node_bytes;
-    let caches = usize::try_from(options.cache.saturating_add(options.row_cache));
+    let caches = usize::try_from(options.cache);
     (node - caches.unwrap_or(usize::MAX).min(node / 2)) / 2
 }
 

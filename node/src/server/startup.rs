@@ -294,8 +294,8 @@ fn system_platform(
     space: Arc<SpaceGuard>,
 ) -> Arc<dyn Platform> {
     // The block cache needs room mainly for indexes and filters, so pages get the rest.
-    let block_cache_bytes = (options.cache / 4).max(options.cache.min(32 << 20));
-    let page_cache_bytes = (options.cache - block_cache_bytes).saturating_add(options.row_cache);
+    let block_cache_bytes = (options.cache / 8).max((options.cache / 2).min(32 << 20));
+    let page_cache_bytes = options.cache - block_cache_bytes;
     let cache_bytes = usize::try_from(page_cache_bytes).unwrap_or(usize::MAX);
     let large_value_bytes = memory::commit_budget(options, directory.identity.role).large_bytes;
     let pages = thresholds::pages(PageOptions {
@@ -310,7 +310,7 @@ fn system_platform(
     });
     let disk = DiskOptions {
         cache_bytes: block_cache_bytes,
-        memtable_bytes: (options.cache / 16).clamp(4 << 20, 16 << 20),
+        memtable_bytes: (options.cache / 32).clamp(4 << 20, 16 << 20),
         large_value_bytes,
         reserve_bytes: options.disk_reserve / 2,
         open_files: files.storage_files,
@@ -322,7 +322,7 @@ fn system_platform(
 fn storage_options(options: &StartOptions) -> StorageOptions {
     let retention = options.transactions.version_retention.as_nanos();
     let retention_nanos = u64::try_from(retention).unwrap_or(u64::MAX);
-    let wanted_bytes = (options.cache.saturating_add(options.row_cache) / 16).max(1 << 20);
+    let wanted_bytes = (options.cache / 16).max(1 << 20);
     let buffer_bytes = thresholds::WRITE_BUFFER_BYTES.cap(wanted_bytes) as usize;
     let normal = StorageOptions::default();
     // The WAL is trimmed only up to a checkpoint, so a low limit on its size needs frequent ones.

@@ -177,8 +177,8 @@ impl Servers {
         write_private(&path("pgpass"), &format!("127.0.0.1:*:*:admin:{password}\n"))?;
         let addresses = Addresses::free();
         let mut command = node::command(&program, &path("quorate"));
-        let half = format!("{}MiB", setup.cache_mib / 2);
-        command.args(addresses.options()).args(["--cache", &half, "--row-cache", &half]);
+        let cache = format!("{}MiB", setup.cache_mib);
+        command.args(addresses.options()).args(["--cache", &cache]);
         command.args(setup.process_isolation.then_some("--qp-isolation=process"));
         command.arg("--admin-password-file").arg(path("password"));
         let quorate = node::start(&mut command, &addresses, &path("quorate.log"))?;

@@ -87,8 +87,7 @@ fn start_nodes(folder: &Path, day: Duration) -> Vec<Server> {
         &format!("--scrub-interval={}", seconds(day / 4)),
         &format!("--qp-max-age={}", seconds(day / 8)),
         "--max-memory=256MiB",
-        "--cache=8MiB",
-        "--row-cache=8MiB",
+        "--cache=16MiB",
     ]);
     let isolated = common.clone().with(&["--qp-isolation=process"]);
     forming::nodes_of(vec![common.clone(), common, isolated], None)

@@ -16,12 +16,7 @@ use crate::servers::{Binaries, PostgresServer, QuorateServer, postgres_16};
 pub const SMALL_CACHE_MIB: u32 = 128;
 /// Old versions expire at once, so that their removal is counted. The election timeout suits a busy machine.
 pub const SMALL: Settings = Settings {
-    quorate: &[
-        "--cache=64MiB",
-        "--row-cache=64MiB",
-        "--version-retention=1s",
-        "--min-election-timeout=5s",
-    ],
+    quorate: &["--cache=128MiB", "--version-retention=1s", "--min-election-timeout=5s"],
     postgres: &["shared_buffers=128MB"],
 };
 

@@ -25,12 +25,7 @@ TIMEOUT_SECONDS = 900
 OUTPUT_LINES_SHOWN = 40
 # No node fails here, so an election or an expired lease could only come from a stall of the
 # machine. Either loses locks, and the application would get 40001.
-NODE_OPTIONS = (
-    "--concurrency=locking",
-    "--min-election-timeout=1min",
-    "--lock-lease=1min",
-    "--advisory-lock-lease=1min",
-)
+NODE_OPTIONS = ("--concurrency=locking", "--min-election-timeout=1min", "--lease=1min")
 TABLE_HEAD = (
     "| program | version | use | Quorate | PostgreSQL 16 |\n| --- | --- | --- | --- | --- |\n"
 )

@@ -25,7 +25,7 @@ from rivet import Rivet
 from workload import FEWEST_DOCUMENTS, PATIENCE_SECONDS, Workload, create_tables, read_tables
 
 # A killed node's slots are free after the lease. No election should come from a slow machine.
-NODE_OPTIONS = ("--advisory-lock-lease=5s", "--min-election-timeout=1s")
+NODE_OPTIONS = ("--lease=3s", "--min-election-timeout=1s")
 # The long form has this many faults a minute, of which a third are kills of nodes.
 FAULTS_PER_MINUTE = 1
 BULK_SECONDS = 40

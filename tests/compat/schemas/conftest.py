@@ -10,7 +10,7 @@ from databases import query
 from nodes import Node, url, wait_for
 
 # On a stalling machine, an election or an expired lease would lose locks.
-TIMEOUTS = ("--min-election-timeout", "60s", "--lock-lease", "60s")
+TIMEOUTS = ("--min-election-timeout", "60s", "--lease", "60s")
 
 
 @pytest.fixture(scope="session")

@@ -169,6 +169,10 @@ impl Cluster {
             true => spec.options_in(&spec.zone_as_region()),
             false => spec.options(),
         });
+        if self.nemesis == Nemesis::Upgrade {
+            options =
+                options.with(&[&format!("--qp-binary={}", self.installed_binary(place).display())]);
+        }
         if !self.has_shortcuts {
             options = options.with(&["--disable-shortcuts=all"]);
         }

@@ -16,7 +16,7 @@ use tests::network::Network;
 #[command(name = "consistency", about = "Check the consistency of real nodes under faults")]
 struct Arguments {
     /// Run the failure scenarios, which check the cluster's reaction to long-lasting faults. By
-    /// default, the bank and append workloads run on three nodes, for 20 s per kind of fault.
+    /// default, the bank and list-append workloads run on three nodes, for 20 s per kind of fault.
     #[arg(long, conflicts_with = "nodes")]
     bad_days: bool,
     /// Run the failure scenarios behind loopback proxies even if network namespaces are available.

@@ -1,13 +1,14 @@
 //! Operator actions on a serving cluster: maintenance, replacement and upgrade. Each uses the
 //! documented command.
 
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::{Pid, Signal, kill_process};
-use tests::server::program;
+use tests::server::{processors, program};
 use tests::wait::poll;
 use tests::{Server, forming};
 
@@ -87,23 +88,35 @@ impl Cluster {
         Ok(std::mem::replace(&mut self.nodes[index], new))
     }
 
-    /// Runs `quorate upgrade` on a random node that serves SQL. Its query processors switch to a
-    /// copy of the binary under test.
-    pub(crate) fn upgrade(&mut self, random: &mut StdRng) -> Result<(), String> {
+    /// The `--qp-binary` of the node at `place`. It is a symbolic link.
+    pub(crate) fn installed_binary(&self, place: usize) -> PathBuf {
         let folder = self.folder.as_ref().expect("nodes of our own have a folder").path();
-        let file = folder.join(format!("quorate-{}", self.next % 2));
+        folder.join(format!("installed-{place}"))
+    }
+
+    /// Installs a copy of the binary under test on a random node that serves SQL, and waits until
+    /// a query processor runs it.
+    pub(crate) fn upgrade(&mut self, random: &mut StdRng) -> Result<(), String> {
+        let serving = Vec::from_iter(self.nodes.iter().filter(|node| node.spec.serves_sql()));
+        let node = serving[random.random_range(0..serving.len())];
+        let link = self.installed_binary(node.place);
+        let file = link.with_file_name(format!("quorate-{}", self.next % 2));
         self.next += 1;
-        if !file.exists() {
-            std::fs::copy(program(), &file).map_err(|error| format!("copying quorate: {error}"))?;
-        }
-        let serving: Vec<&Server> = self
-            .nodes
-            .iter()
-            .filter(|node| node.spec.serves_sql())
-            .map(|node| &*node.server)
-            .collect();
-        let server = serving[random.random_range(0..serving.len())];
-        run_command(server, &["upgrade", "--binary", &file.display().to_string()])
+        let install = || {
+            if !file.exists() {
+                std::fs::copy(program(), &file)?;
+            }
+            let draft = link.with_extension("new");
+            std::os::unix::fs::symlink(&file, &draft)?;
+            std::fs::rename(&draft, &link)?;
+            file.canonicalize()
+        };
+        let file = install().map_err(|error| format!("installing quorate: {error}"))?;
+        let runs_it =
+            |pid: &u32| std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|own| own == file);
+        poll(COMMAND_LIMIT, || processors(&node.server).into_iter().find(runs_it))
+            .map(drop)
+            .ok_or_else(|| "no query processor runs the installed binary".to_owned())
     }
 
     /// Kills a query processor of a random node; false if it had already exited.

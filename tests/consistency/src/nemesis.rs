@@ -231,7 +231,7 @@ impl Nemesis {
     /// the test network.
     pub fn options(self, place: usize) -> Options {
         let mut options = Options::adjudicators(4);
-        if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed) {
+        if matches!(self, Nemesis::Recycle | Nemesis::Storm | Nemesis::Mixed | Nemesis::Upgrade) {
             options = options.with(&["--qp-max-age", "1s"]);
         }
         if matches!(self, Nemesis::Storm | Nemesis::Upgrade) {
@@ -243,7 +243,7 @@ impl Nemesis {
         }
         if self == Nemesis::Scale {
             // With so little memory, each bulk update is a large transaction.
-            let small = ["--cache=16MiB", "--transaction-memory=48KiB"];
+            let small = ["--cache=128MiB", "--transaction-memory=48KiB"];
             options = options.with(&small).with(&["--min-election-timeout=2s"]);
         }
         if self.fills_disks() {

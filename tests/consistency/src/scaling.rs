@@ -117,7 +117,7 @@ impl Cluster {
         }
         run_command(first, &["cluster", "set", "--archive", &archive.display().to_string()])
             .expect("the backup starts");
-        let standby = global::standby(first, Options::default().with(&["--cache=16MiB"]));
+        let standby = global::standby(first, Options::default().with(&["--cache=128MiB"]));
         let remaining = Arc::new(AtomicU64::new(2 * (plan.calm_rounds + plan.rounds_with_kills)));
         let (seeded_bytes, ended) = (metric(&standby, SEEDED), Vec::new());
         cluster.scaling = Some(Scaling { plan, remaining, archive, standby, seeded_bytes, ended });

@@ -67,9 +67,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     let program = options.program.clone().map_or_else(workspace::debug_program, Ok)?;
     let extensions = empty_extensions().map_err(|error| error.to_string())?;
     let directory = format!("--extension-dir={}", extensions.path().display());
-    let arguments =
-        ["--ddl-lease=2s", "--lock-lease=1min", "--min-election-timeout=1min", &directory]
-            .map(str::to_owned);
+    let arguments = ["--lease=3s", "--min-election-timeout=1min", &directory].map(str::to_owned);
     let mut nodes =
         vec![Instance::start_quorate_with(&program, &arguments, &[(VERIFY_PLANS, "false")])?];
     while options.cluster && nodes.len() < 3 {

@@ -23,8 +23,7 @@ impl Options {
             // garbage collected almost at once.
             "--version-retention=1s".to_owned(),
             // Use long leases, so that a stall of the machine does not abort a transaction.
-            "--large-commit-lease=1min".to_owned(),
-            "--lock-lease=1min".to_owned(),
+            "--lease=1min".to_owned(),
         ]
     }
 

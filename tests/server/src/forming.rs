@@ -1,6 +1,7 @@
 //! Starts test nodes that form one cluster, and reads the cluster's status.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::server::{Options, Server, http_get};
@@ -9,16 +10,30 @@ use crate::wait::{poll, poll_with_backoff};
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
 pub const PLACED_LIMIT: Duration = Duration::from_secs(180);
 
-/// Lengthens the election timeout and the lock leases, so that a machine stall of up to ten seconds
+/// Lengthens the election timeout and the leases, so that a machine stall of up to ten seconds
 /// causes no election and no lock expiry. Use it in tests that do not depend on elections or on
 /// lock expiry. Such a test must not kill a leader: if the early election fails, the next one takes
 /// over a minute.
 pub fn stall_tolerant(options: Options) -> Options {
-    options.with(&[
-        "--min-election-timeout=1min",
-        "--lock-lease=1min",
-        "--advisory-lock-lease=1min",
-    ])
+    options.with(&["--min-election-timeout=1min", "--lease=1min"])
+}
+
+/// Writes a data directory that has only the identity of a new cluster's first node, with two
+/// shards. Returns the cluster's id.
+pub fn write_identity(directory: &Path, is_secure: bool) -> String {
+    let cluster_id = format!("70d7998c-1476-4ccc-b8a9-7416{:08x}", rand::random::<u32>());
+    let identity = serde_json::json!({
+        "product": "quorate",
+        "format": 9,
+        "cluster_id": cluster_id,
+        "node_id": 1,
+        "adjudicators": 2,
+        "secure": is_secure,
+        "cluster_version": 6,
+    });
+    std::fs::create_dir(directory).expect("a new directory");
+    std::fs::write(directory.join("quorate.json"), identity.to_string()).expect("writable");
+    cluster_id
 }
 
 /// Starts a cluster of `count` nodes, in which all later nodes join the first. Waits until every

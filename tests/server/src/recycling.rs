@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use crate::server::{http_get, metric, processors, program, wait_for_increase};
+use rustix::process::Signal;
+
+use crate::server::{http_get, metric, processors, wait_for_increase};
 use crate::wait::poll;
 use crate::wire::Wire;
-use crate::{Options, Server, command};
+use crate::{Options, Server};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A rollback marks the report of a child process that includes all that it has counted before.
@@ -13,11 +15,13 @@ const ROLLBACKS: &str = r#"quorate_txn_total{type="any",outcome="rolled back"}"#
 /// A little more than the time between two such reports.
 const REPORT_PERIOD: Duration = Duration::from_millis(300);
 
-/// A node of each isolation, one after the other. No command replaces query processors that are
-/// threads, so those are recycled all the time.
+/// A node of each isolation, one after the other. Query processors that are threads are recycled
+/// all the time, and processes only by [`replace`].
 pub fn servers(arguments: &[&str]) -> impl Iterator<Item = Server> {
-    let modes: [&[&str]; 2] =
-        [&["--qp-isolation=thread", "--qp-max-age=200ms"], &["--qp-isolation=process"]];
+    let modes: [&[&str]; 2] = [
+        &["--qp-isolation=thread", "--qp-max-age=200ms"],
+        &["--qp-isolation=process", "--recycle-on-signal"],
+    ];
     modes.into_iter().map(|mode| Server::start(Options::default().with(mode).with(arguments)))
 }
 
@@ -31,9 +35,10 @@ pub fn replace(server: &Server) {
     if !is_isolated(server) {
         return wait_for_increase(server, "quorate_query_processor_starts_total", 1);
     }
-    let binary = program().to_str().expect("a UTF-8 path");
-    let finished = command::run(&server.data_directory(), &["upgrade", "--binary", binary]);
-    assert!(finished.stdout.contains("now run"), "{}{}", finished.stdout, finished.stderr);
+    let old = processors(server)[0];
+    server.signal(Signal::USR1);
+    let replaced = poll(LIMIT, || (processors(server)[0] != old).then_some(()));
+    assert!(replaced.is_some(), "the old query processor still serves");
 }
 
 /// Moves every session to a new query processor three times.

@@ -17,9 +17,8 @@ pub const HARD_MEMORY_LIMIT: u64 = 3_072 * MIB;
 pub const STATEMENT_STACKS: u64 = 36 * MIB;
 
 /// The other options that size a node. The caches are smaller than most tables at size N.
-pub const NODE_SIZES: [(&str, u64); 5] = [
-    ("--cache", 16 * MIB),
-    ("--row-cache", 16 * MIB),
+pub const NODE_SIZES: [(&str, u64); 4] = [
+    ("--cache", 32 * MIB),
     ("--query-memory", 16 * MIB),
     ("--transaction-memory", 16 * MIB),
     ("--disk-reserve", 128 * MIB),

@@ -24,12 +24,8 @@ use crate::costs::Work;
 use crate::finding::{Finding, Kind, Outcome};
 
 /// These options keep an overloaded machine from causing elections, repairs and expired leases.
-const PATIENCE: [&str; 4] = [
-    "--min-election-timeout=10s",
-    "--large-commit-lease=10min",
-    "--repair-after=never",
-    "--copy-after=never",
-];
+const PATIENCE: [&str; 4] =
+    ["--min-election-timeout=10s", "--lease=2min", "--repair-after=never", "--copy-after=never"];
 const PAGES_LOADED: &str = "quorate_storage_row_cache_spans_total";
 const TICKS_PER_SECOND: f64 = 100.0;
 const QUOTED_LOG_LINES: usize = 3;

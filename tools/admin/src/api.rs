@@ -3,7 +3,6 @@
 //! A command may talk to a node of another release, so fields can be added but not changed.
 
 pub mod backup;
-pub mod control;
 pub mod login;
 pub mod status;
 pub mod support;

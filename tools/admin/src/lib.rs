@@ -9,7 +9,7 @@
 //! | [`compact`] | `quorate node compact` |
 //! | [`support_bundle`] | `quorate support-bundle` |
 //! | [`cert`], [`token`] | `quorate cert`, `token` |
-//! | [`upgrade`], [`rollout`] | `quorate upgrade`, `rollout` |
+//! | [`rollout`] | `quorate rollout` |
 //!
 //! A command finds its node by [`node_options`]: through a data directory ([`local_node`]), or by its
 //! address. Either way it sends the same requests of [`api`] through [`http_client`], with other
@@ -36,4 +36,3 @@ mod scratch;
 pub mod status;
 pub mod support_bundle;
 pub mod token;
-pub mod upgrade;

@@ -28,7 +28,6 @@ pub enum Part {
 /// [`Code::Corrupt`] if it reports corruption.
 pub async fn run(
     node: &NodeOptions,
-    http_addr: Option<&str>,
     json: bool,
     wait: Option<Duration>,
     part: Part,
@@ -38,7 +37,7 @@ pub async fn run(
     let is_final = |document: &StatusDocument| ["ready", CORRUPT].contains(&&*document.state);
     let document = loop {
         let timeout = remaining().unwrap_or(Duration::MAX).max(MINIMUM_TIMEOUT);
-        let answer = find_and_fetch(node, http_addr, timeout).await;
+        let answer = find_and_fetch(node, timeout).await;
         if answer.as_ref().is_ok_and(is_final) || remaining().is_none_or(|left| left.is_zero()) {
             break answer?;
         }
@@ -60,15 +59,10 @@ pub async fn run(
 
 /// Finds the node's HTTP address and fetches its status. The address is looked up on every call,
 /// because the node may start, or restart on another port, during `--wait`.
-async fn find_and_fetch(
-    node: &NodeOptions,
-    http_addr: Option<&str>,
-    timeout: Duration,
-) -> Result<StatusDocument, Exit> {
-    let client = match (http_addr, node) {
-        (Some(address), _) => Client::from(address),
-        (None, NodeOptions::Local(node)) => Client::from(&node.http_address()?),
-        (None, NodeOptions::Remote(client)) => client.clone(),
+async fn find_and_fetch(node: &NodeOptions, timeout: Duration) -> Result<StatusDocument, Exit> {
+    let client = match node {
+        NodeOptions::Local(node) => Client::from(&node.http_address()?),
+        NodeOptions::Remote(client) => client.clone(),
     };
     let answer = tokio::time::timeout(timeout, fetch(&client)).await;
     answer.unwrap_or_else(|_| Err(client.no_answer(&"timed out")))

@@ -306,7 +306,7 @@ fn green_nodes(
                 add(name, value.clone());
             }
         }
-        for (name, option) in peer {
+        for (name, option) in &rollout::options::in_current_form(peer) {
             if let Some(value) = option.value.as_ref().filter(|_| option.is_set)
                 && of_green.contains_key(name)
                 && rollout::options::is_copied(name)

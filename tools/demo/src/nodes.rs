@@ -210,7 +210,7 @@ impl Nodes {
         command.args(["--http-addr", &node.http.to_string()]);
         command.args(["--node-addr", &node.peer.to_string()]);
         // Small caches, because the nodes share a machine.
-        command.args(["--cache", "32MiB", "--row-cache", "32MiB", "--json", "--end-with-parent"]);
+        command.args(["--cache", "64MiB", "--json", "--end-with-parent"]);
         command.args(clocks).env_clear().envs(admin::rollout::environment_for_new_nodes());
         if number == 1 {
             command.arg("--archive").arg(archive);

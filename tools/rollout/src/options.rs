@@ -52,19 +52,15 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("max-transaction-size", Class::Limit(Unit::Size)),
     ("version-retention", Class::Limit(Unit::Time)),
     ("adjudicators", Class::Tuning),
-    ("advisory-lock-lease", Class::Tuning),
     ("audit", Class::Tuning),
     ("audit-on-failure", Class::Tuning),
     ("audit-role", Class::Tuning),
     ("cache", Class::Tuning),
     ("cert-hosts", Class::Tuning),
     ("chrony-addr", Class::Tuning),
-    ("ddl-lease", Class::Tuning),
     ("disk-reserve", Class::Tuning),
     ("divide", Class::Tuning),
-    ("large-commit-lease", Class::Tuning),
     ("lease", Class::Tuning),
-    ("lock-lease", Class::Tuning),
     ("log-level", Class::Tuning),
     ("max-clock-offset", Class::Tuning),
     ("max-connection-rate", Class::Tuning),
@@ -82,7 +78,6 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("reach", Class::Tuning),
     ("repair-after", Class::Tuning),
     ("copy-after", Class::Tuning),
-    ("row-cache", Class::Tuning),
     ("scrub-interval", Class::Tuning),
     ("slow-query", Class::Tuning),
     ("statement-threads", Class::Tuning),
@@ -133,6 +128,7 @@ pub const CLASSES: &[(&str, Class)] = &[
     ("json", Class::Own),
     ("measure-clocks", Class::Own),
     ("qp-binary", Class::Own),
+    ("recycle-on-signal", Class::Own),
     ("shorten-timers", Class::Own),
     ("tiny-thresholds", Class::Own),
     ("verify-plans", Class::Own),
@@ -160,6 +156,40 @@ pub fn carried() -> impl Iterator<Item = &'static str> {
 /// Whether green gets the option with blue's value.
 pub fn is_copied(name: &str) -> bool {
     CLASSES.iter().any(|(own, class)| *own == name && !matches!(class, Class::Own | Class::Derived))
+}
+
+/// Expresses a node's options in those of this binary. If the node reports `row-cache`, its whole
+/// cache is that plus `cache`. If it has set single leases, `lease` rises until none is shorter.
+pub fn in_current_form(reported: &Options) -> Options {
+    const LEASE_MAX: Duration = Duration::from_mins(30);
+    /// Each single lease, and how many times as long as `lease` it is.
+    const LEASES: [(&str, u32); 4] = [
+        ("lock-lease", 1),
+        ("ddl-lease", 1),
+        ("advisory-lock-lease", 2),
+        ("large-commit-lease", 6),
+    ];
+    let is_set = |name: &str| reported.get(name).is_some_and(|option| option.is_set);
+    let text = |name: &str| reported.get(name)?.value.as_deref();
+    let size = |name: &str| units::parse_size(text(name)?).ok();
+    let time = |name: &str| units::parse_duration(text(name)?).ok();
+    let set_to = |text: String| Value { value: Some(text), is_set: true };
+
+    let mut options = reported.clone();
+    if let (Some(cache), Some(base)) = (size("cache"), size("row-cache"))
+        && (is_set("cache") || is_set("row-cache"))
+    {
+        options.insert("cache".to_owned(), set_to(cache.saturating_add(base).to_string()));
+    }
+    let singles = LEASES.iter().filter(|(name, _)| is_set(name));
+    let needed = singles.filter_map(|(name, factor)| Some(time(name)? / *factor)).max();
+    if let Some(needed) = needed
+        && time("lease").is_some_and(|lease| lease < needed)
+    {
+        let milliseconds = needed.min(LEASE_MAX).as_millis();
+        options.insert("lease".to_owned(), set_to(format!("{milliseconds}ms")));
+    }
+    options
 }
 
 pub fn compared() -> impl Iterator<Item = &'static str> {
@@ -299,6 +329,23 @@ mod tests {
             let found = violations(&old, &new, &[]);
             assert_eq!(found.len(), usize::from(is_refused), "{name}: {blue} to {green}");
             assert_eq!(violations(&old, &new, &[name.to_owned()]), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn green_gets_the_whole_cache_and_the_longest_lease_of_blue() {
+        for (reported, name, expected) in [
+            (&[("cache", "[256MiB]"), ("row-cache", "[256MiB]")][..], "cache", "[256MiB]"),
+            (&[("cache", "1k"), ("row-cache", "[2k]")], "cache", "3072"),
+            (&[("cache", "[1k]"), ("row-cache", "0")], "cache", "1024"),
+            (&[("cache", "1k")], "cache", "1k"),
+            (&[("lease", "[5s]"), ("lock-lease", "[]")], "lease", "[5s]"),
+            (&[("lease", "[5s]"), ("ddl-lease", "2s")], "lease", "[5s]"),
+            (&[("lease", "7s"), ("large-commit-lease", "1min")], "lease", "10000ms"),
+            (&[("lease", "[5s]"), ("lock-lease", "1h")], "lease", "1800000ms"),
+        ] {
+            let blue = reported.iter().flat_map(|(name, text)| node(name, text)).collect();
+            assert_eq!(in_current_form(&blue)[name], node(name, expected)[name], "{reported:?}");
         }
     }
 

@@ -131,7 +131,7 @@ pub fn outcome_unknown(id: protocol::TransactionId, reason: &str) -> SqlError {
 /// The error for a large transaction whose COMMIT made no progress until its lease expired, so that
 /// another node aborted it.
 pub fn staged_commit_expired() -> SqlError {
-    conflict().detail("The commit made no progress for longer than --large-commit-lease.")
+    conflict().detail("The commit made no progress for longer than six times --lease.")
 }
 
 /// The error for a transaction that created a table or index and committed the rows ahead, before

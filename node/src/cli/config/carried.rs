@@ -83,13 +83,13 @@ mod tests {
     #[test]
     fn blue_green_reads_node_options_from_flags_then_environment_then_config_file() {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let file = "cache = \"1GiB\"\nrow_cache = \"1GiB\"\nconcurrency = \"locking\"\n";
+        let file = "cache = \"1GiB\"\ndisk_reserve = \"1GiB\"\nconcurrency = \"locking\"\n";
         std::fs::write(folder.path().join("node.toml"), file).expect("writable");
         let arguments = "start --newer 1 --cache 3GiB --cert-hosts=a --cert-hosts b";
         let variables = [
             ("QUORATE_CONFIG", "node.toml"),
             ("QUORATE_CACHE", "2GiB"),
-            ("QUORATE_ROW_CACHE", "2GiB"),
+            ("QUORATE_DISK_RESERVE", "2GiB"),
             ("QUORATE_CONCURRENCY", ""),
         ];
         let launch = Launch {
@@ -101,7 +101,7 @@ mod tests {
         let found = of_launch(&launch).expect("valid");
         for (name, value, is_set) in [
             ("cache", Some("3GiB"), true),
-            ("row-cache", Some("2GiB"), true),
+            ("disk-reserve", Some("2GiB"), true),
             ("concurrency", Some("locking"), true),
             ("cert-hosts", Some("a,b"), true),
             ("max-transaction-age", Some("24h"), false),

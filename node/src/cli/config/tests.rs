@@ -47,7 +47,7 @@ fn config_file_values_apply_unless_a_flag_overrides_them() {
         insecure = true
         json = "off"
         cache = "1.5GiB"
-        row-cache = 1_024
+        disk-reserve = 1_024
         archive-retention = "35d"
         qp-max-age = 1.5
         [locality]
@@ -59,7 +59,7 @@ fn config_file_values_apply_unless_a_flag_overrides_them() {
     assert_eq!(options.sql_addr.to_string(), "127.0.0.1:6000");
     assert_eq!((options.join.join(" "), options.tags.len()), ("db1:7432 db2:9".to_owned(), 2));
     assert_eq!((options.insecure, options.json), (true, false));
-    assert_eq!((options.cache, options.row_cache), (3 << 29, 1024));
+    assert_eq!((options.cache, options.disk_reserve), (3 << 29, 1024));
     assert_eq!(options.backup.archive_retention, Some(Duration::from_secs(35 * 86_400)));
     assert_eq!(options.qp_max_age, Duration::from_millis(1500));
     assert_eq!(options.locality.expect("set").to_string(), "region=eu,zone=1");
@@ -92,9 +92,9 @@ fn config_file_errors_give_the_line_number_and_suggest_a_fix() {
         ("data-dir = ''", "a value is required"),
         ("insecure = 2", "expected true, false"),
         ("qp-isolation = 'vm'", "expected one of thread, process"),
-        ("row_cache = 2", "\"row_cache\" is already set on line 2"),
+        ("disk_reserve = 2", "\"disk_reserve\" is already set on line 2"),
     ] {
-        let contents = format!("\u{feff}# first\r\nrow-cache = 1\r\n{contents}\r\n");
+        let contents = format!("\u{feff}# first\r\ndisk-reserve = 1\r\n{contents}\r\n");
         let error = run(contents.as_bytes(), &["start"]).expect_err(&contents);
         assert!(error.starts_with("DIR/quorate.toml, line 3: "), "{error}");
         assert!(error.contains(expected), "{error}");
@@ -111,7 +111,6 @@ fn top_level_config_key_applies_only_to_relevant_commands() {
     for arguments in [&["node", "drain", "1"][..], &["status"], &["restore", "--archive", "a"]] {
         assert!(described(arguments).contains(data_dir), "{arguments:?}");
     }
-    assert!(described(&["init"]).contains("insecure = true"));
     assert!(!described(&["status"]).contains("http-addr"));
     let sql = described(&["sql"]);
     assert!(sql.contains("insecure = false") && sql.contains("user = \"ann\""), "{sql}");
@@ -136,7 +135,7 @@ fn config_file_names_standard_error_and_lists_audit_classes() {
 }
 
 #[test]
-fn lease_scales_all_leases_unless_their_own_option_is_set() {
+fn lease_scales_all_leases() {
     let seconds = |flags: &[&str]| {
         let all = start(b"", flags).transactions;
         [all.lock_lease(), all.ddl_lease(), all.advisory_lock_lease(), all.large_commit_lease()]
@@ -144,6 +143,6 @@ fn lease_scales_all_leases_unless_their_own_option_is_set() {
     };
     assert_eq!(seconds(&[]), [5, 5, 10, 30]);
     assert_eq!(seconds(&["--lease=1min"]), [60, 15, 120, 360]);
-    assert_eq!(seconds(&["--lease=1min", "--lock-lease=4s"]), [4, 15, 120, 360]);
+    assert_eq!(seconds(&["--lease=4s", "--tiny-thresholds=1"]), [4, 4, 8, 24]);
     assert_eq!(seconds(&["--tiny-thresholds=1"]), [3, 2, 5, 3]);
 }

@@ -54,37 +54,26 @@ pub struct TransactionOptions {
     pub version_retention: Duration,
     /// How long a session that has died or hangs keeps its row and table locks, 3s to 30min. Advisory
     /// locks last twice as long, a large COMMIT six times, and idle DDL at most 15s.
-    #[arg(long, env = "QUORATE_LEASE", default_value = "5s", value_parser = time_between("3s", "30min"), value_name = "TIME", help_heading = "Transactions")]
-    lease: Duration,
-    /// Overrides --lease for the COMMIT of a large transaction that makes no progress [default: 30s].
-    #[arg(long, env = "QUORATE_LARGE_COMMIT_LEASE", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("1s", "30d"), value_name = "TIME", hide = true)]
-    large_commit_lease: Option<Duration>,
-    /// Overrides --lease for row and table locks, 3s to 1h [default: 5s].
-    #[arg(long, env = "QUORATE_LOCK_LEASE", default_value_if("tiny_thresholds", IsPresent, "3s"), value_parser = time_between("3s", "1h"), value_name = "TIME", hide = true)]
-    lock_lease: Option<Duration>,
-    /// Overrides --lease for the DDL or LOCK TABLE of an idle transaction, 2s to 15s [default: 5s].
-    #[arg(long, env = "QUORATE_DDL_LEASE", default_value_if("tiny_thresholds", IsPresent, "2s"), value_parser = time_between("2s", "15s"), value_name = "TIME", hide = true)]
-    ddl_lease: Option<Duration>,
-    /// Overrides --lease for advisory locks, 5s to 1h [default: 10s].
-    #[arg(long, env = "QUORATE_ADVISORY_LOCK_LEASE", default_value_if("tiny_thresholds", IsPresent, "5s"), value_parser = time_between("5s", "1h"), value_name = "TIME", hide = true)]
-    advisory_lock_lease: Option<Duration>,
+    #[arg(long, env = "QUORATE_LEASE", default_value = "5s", default_value_if("tiny_thresholds", IsPresent, None), value_parser = time_between("3s", "30min"), value_name = "TIME", help_heading = "Transactions")]
+    lease: Option<Duration>,
 }
 
+/// `lease` is `None` only with `--tiny-thresholds`, which makes each lease as short as it can be.
 impl TransactionOptions {
     pub fn large_commit_lease(&self) -> Duration {
-        self.large_commit_lease.unwrap_or(self.lease * 6)
+        self.lease.map_or(Duration::from_secs(3), |lease| lease * 6)
     }
 
     pub fn lock_lease(&self) -> Duration {
-        self.lock_lease.unwrap_or(self.lease)
+        self.lease.unwrap_or(Duration::from_secs(3))
     }
 
     pub fn ddl_lease(&self) -> Duration {
-        self.ddl_lease.unwrap_or(self.lease.min(Duration::from_secs(15)))
+        self.lease.map_or(Duration::from_secs(2), |lease| lease.min(Duration::from_secs(15)))
     }
 
     pub fn advisory_lock_lease(&self) -> Duration {
-        self.advisory_lock_lease.unwrap_or(self.lease * 2)
+        self.lease.map_or(Duration::from_secs(5), |lease| lease * 2)
     }
 }
 

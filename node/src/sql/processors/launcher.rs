@@ -1,6 +1,4 @@
 //! Chooses the binary of each new query processor process.
-//!
-//! `quorate upgrade --binary` and `--qp-binary` both select a binary here, so the later one wins.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};

@@ -21,13 +21,11 @@ use schedule::{Episode, Schedule};
 use super::seed_from_clock;
 use crate::diff_postgres::{Options, start_postgres, start_quorate};
 
-/// The settings of the Quorate server. They are passed as environment variables so that an older
-/// release can be tested too: it ignores unknown variables but rejects unknown flags.
+/// The settings of the Quorate server.
 pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[
     ("QUORATE_TRANSACTION_MEMORY", "64KiB"),
     // Use long leases, so that a stall of the machine does not abort a transaction.
-    ("QUORATE_LOCK_LEASE", "1min"),
-    ("QUORATE_LARGE_COMMIT_LEASE", "1min"),
+    ("QUORATE_LEASE", "1min"),
 ];
 /// A run of at least this many episodes fails if it has tested too little. That is the case if no
 /// statement waited for a lock, or if more than a quarter of the episodes ended early. An episode

@@ -23,8 +23,7 @@ use crate::diff_postgres::{Options, start_quorate};
 use crate::servers::Instance;
 
 /// Long leases, so that a stall of the machine releases no lock.
-pub const SERVER_ENVIRONMENT: &[(&str, &str)] =
-    &[("QUORATE_LOCK_LEASE", "1min"), ("QUORATE_ADVISORY_LOCK_LEASE", "1min")];
+pub const SERVER_ENVIRONMENT: &[(&str, &str)] = &[("QUORATE_LEASE", "1min")];
 /// How long a reply may take while a finding is shortened.
 const SHRINKING_PATIENCE: Duration = Duration::from_millis(500);
 /// A run of at least this many rounds fails if no session waited for a lock.

@@ -150,8 +150,7 @@ impl Subject {
     pub fn start(slowdown: u32) -> Subject {
         let memory = format!("--max-memory={}MiB", MAX_MEMORY_BYTES >> 20);
         let statement = format!("--max-statement-memory={}MiB", STATEMENT_MEMORY_BYTES >> 20);
-        let small =
-            [&memory, &statement, "--query-memory=4MiB", "--cache=8MiB", "--row-cache=4MiB"];
+        let small = [&memory, &statement, "--query-memory=4MiB", "--cache=12MiB"];
         let server = Server::start(Options::default().with(&small));
         let id = server.process_id();
         let limit = Rlimit { current: Some(HARD_LIMIT_BYTES), maximum: Some(HARD_LIMIT_BYTES) };

@@ -18,8 +18,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(50);
 #[tokio::test(flavor = "multi_thread")]
 async fn advisory_lock_excludes_all_nodes_until_release_or_node_loss() {
     let stable = forming::stall_tolerant(Options::default());
-    let short_lease =
-        Options::default().with(&["--min-election-timeout", "1min", "--advisory-lock-lease", "5s"]);
+    let short_lease = Options::default().with(&["--min-election-timeout", "1min", "--lease", "3s"]);
     let mut servers = forming::nodes_of(vec![stable.clone(), stable, short_lease], None);
     let one = connect(&servers[0]).await;
     let two = connect(&servers[1]).await;
@@ -97,12 +96,7 @@ async fn advisory_lock_blocks_sessions_on_nodes_that_join_later() {
 #[tokio::test(flavor = "multi_thread")]
 async fn advisory_locks_and_their_waiters_outlast_the_finalization_of_an_upgrade() {
     // A stall of the machine must not cause an election, end a lease, or finalize the upgrade.
-    let arguments = [
-        "--advisory-lock-lease=1min",
-        "--lock-lease=1min",
-        "--min-election-timeout=10s",
-        "--finalize-after=never",
-    ];
+    let arguments = ["--lease=1min", "--min-election-timeout=10s", "--finalize-after=never"];
     let deployment = Deployment::unpack("0.2.0-cluster", &[]).with(&arguments);
     let nodes = deployment.open(["one", "two", "three"]);
     let (holder, waiter) = (connect(&nodes[0]).await, connect(&nodes[1]).await);

@@ -66,7 +66,7 @@ async fn write(client: &tokio_postgres::Client, statement: &str) {
 }
 
 fn with_locality(locality: &str) -> Options {
-    Options::default().with(&["--cache", "16MiB", "--locality", locality])
+    Options::default().with(&["--cache", "128MiB", "--locality", locality])
 }
 
 fn node_id(server: &Server) -> u64 {
@@ -166,9 +166,7 @@ async fn decommissioned_node_can_be_replaced_but_cannot_return() {
     // A data directory of another cluster cannot join either.
     let home = tempfile::tempdir().expect("a temporary directory");
     let data = home.path().join("data");
-    let mut init = std::process::Command::new(program());
-    let initialized = init.args(["init", "--insecure", "--data-dir"]).arg(&data).output();
-    assert!(initialized.expect("run").status.success());
+    forming::write_identity(&data, false);
     let refused = start_on(&data, &["--join", &fourth.node_address().to_string()]);
     assert_eq!(refused.status.code(), Some(EXIT_DIRECTORY), "{}", error(&refused));
     assert!(error(&refused).contains("another cluster"), "{}", error(&refused));

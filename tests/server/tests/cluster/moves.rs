@@ -30,7 +30,7 @@ const COPIED: &str = "quorate_slots_copied_bytes_total";
 
 fn in_zone(zone: char) -> Options {
     let locality = format!("--locality=zone={zone}");
-    let small = ["--cache=16MiB", "--transaction-memory=48KiB"];
+    let small = ["--cache=128MiB", "--transaction-memory=48KiB"];
     Options::default().with(&small).with(&["--min-election-timeout=2s", &locality])
 }
 

@@ -22,7 +22,7 @@ const EXPECTED: [&str; 1] = ["2000|2001000"];
 
 fn in_zone(zone: char) -> Options {
     let locality = format!("--locality=zone={zone}");
-    Options::default().with(&["--cache=16MiB", "--min-election-timeout=2s", &locality])
+    Options::default().with(&["--cache=128MiB", "--min-election-timeout=2s", &locality])
 }
 
 /// Starts one node for each letter of `zones`. The first one has the table `t`.

@@ -100,12 +100,10 @@ async fn member_keeps_serving_when_another_cluster_takes_over_its_join_address()
     let mut servers = three_with_a_row().await;
     servers[..2].iter_mut().for_each(Server::kill);
     servers[1].restart();
-    // Wipe the first node and create a new cluster on it with `quorate init`. If `quorate start`
-    // created the new cluster instead, the wiped node could rejoin the old cluster.
+    // Wipe the first node and give it the identity of a new cluster. With an empty directory, it
+    // could rejoin the old cluster.
     std::fs::remove_dir_all(servers[0].data_directory()).expect("removed");
-    let initialized =
-        run(&servers[0].data_directory(), &["init", "--insecure", "--adjudicators=1"]);
-    assert_eq!(initialized.code, Some(0), "{initialized:?}");
+    forming::write_identity(&servers[0].data_directory(), false);
     servers[0].spawn();
     let has_noticed = || servers[1].log().contains("belongs to another cluster").then_some(());
     assert!(poll(LIMIT, has_noticed).is_some(), "{}", servers[1].log());

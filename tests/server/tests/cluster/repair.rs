@@ -13,7 +13,7 @@ use tests::{Options, Server};
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn options() -> Options {
-    Options::default().with(&["--cache=16MiB", "--repair-after=3s", "--copy-after=3s"])
+    Options::default().with(&["--cache=128MiB", "--repair-after=3s", "--copy-after=3s"])
 }
 
 fn ids(list: &serde_json::Value, id: fn(&serde_json::Value) -> Option<u64>) -> Vec<u64> {

@@ -22,7 +22,7 @@ const STREAMED_BYTES: &str = "quorate_journal_stream_received_bytes_total";
 
 fn in_zone(zone: char) -> Options {
     let locality = format!("--locality=zone={zone}");
-    Options::default().with(&["--cache=16MiB", "--min-election-timeout=2s", &locality])
+    Options::default().with(&["--cache=128MiB", "--min-election-timeout=2s", &locality])
 }
 
 /// Starts a cluster with two journals, of one node for each entry of `each`.

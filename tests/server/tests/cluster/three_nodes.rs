@@ -10,12 +10,9 @@ use std::time::Duration;
 use tests::bank::{self, Load};
 use tests::connect::{connect, rows};
 use tests::forming::{self, status};
-use tests::server::{http_get, start_command};
-use tests::wait::{poll, poll_async};
+use tests::wait::poll_async;
 use tests::{Options, Server};
 
-/// How long a cluster may take to form.
-const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const PHASE_LIMIT: Duration = Duration::from_secs(30);
 
 fn three_nodes() -> Vec<Server> {
@@ -144,35 +141,6 @@ async fn cluster_recovers_when_all_nodes_crash_just_after_joining() {
     });
     created.expect("a table");
     assert_eq!(rows(&connect(&servers[2]).await, "select count(*) from t").await, ["0"]);
-}
-
-#[test]
-fn init_command_founds_a_cluster_on_a_node_waiting_to_join() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let data = directory.path().join("data");
-    let free = || tests::server::free_address().to_string();
-    let http = tests::server::free_address();
-    let mut waiting = start_command(&data)
-        .args(["--insecure", "--join", &free(), "--sql-addr", &free(), "--node-addr", &free()])
-        .args(["--http-addr", &http.to_string()])
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .expect("started");
-    let claimed = poll(FORMATION_TIMEOUT, || data.join("lock").exists().then_some(()));
-    assert!(claimed.is_some() && http_get(http, "/readyz").is_err(), "it waits");
-    let init = || {
-        let mut command = std::process::Command::new(tests::server::program());
-        let command = command.args(["init", "--insecure", "--data-dir"]).arg(&data);
-        command.output().expect("run").status.success()
-    };
-    assert!(init());
-    let ready =
-        poll(FORMATION_TIMEOUT, || matches!(http_get(http, "/readyz"), Ok((200, _))).then_some(()));
-    assert!(!init(), "it belongs to a cluster now");
-    waiting.kill().expect("killed");
-    waiting.wait().expect("ended");
-    assert!(ready.is_some(), "it serves");
 }
 
 /// Runs `quorate cert`.

@@ -27,25 +27,38 @@ fn write(directory: &Path, name: &str, contents: &str) -> String {
 fn flags_override_environment_variables_which_override_the_config_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let contents =
-        "cache = '1k'\nrow-cache = '1k'\nquery-memory = '1k'\ninsecure = true\ntags = ['a']";
+        "cache = '1k'\ndisk-reserve = '1k'\nquery-memory = '1k'\ninsecure = true\ntags = ['a']";
     let file = write(directory.path(), "quorate.toml", contents);
     let environment = [
         ("QUORATE_CONFIG", &*file),
         ("QUORATE_CACHE", "2k"),
-        ("QUORATE_ROW_CACHE", "2k"),
+        ("QUORATE_DISK_RESERVE", "2k"),
         ("QUORATE_INSECURE", "0"),
         ("QUORATE_TAGS", ""),
     ];
     let printed = stdout(quorate(&["start", "--print-config", "--cache", "3k"], &environment));
     for line in [
         "cache = \"3k\"  # flag",
-        "row-cache = \"2k\"  # QUORATE_ROW_CACHE",
+        "disk-reserve = \"2k\"  # QUORATE_DISK_RESERVE",
         "query-memory = \"1k\"  # file, line 3",
         "insecure = false  # QUORATE_INSECURE",
         "tags = [\"a\"]  # file, line 5",
         "qp-min = \"1\"  # default",
     ] {
         assert!(printed.lines().any(|one| one == line), "{line}:\n{printed}");
+    }
+}
+
+#[test]
+fn unknown_commands_and_options_get_the_error_of_the_parser() {
+    for (arguments, expected) in [
+        (&["init"][..], "unrecognized subcommand"),
+        (&["upgrade"], "unrecognized subcommand"),
+        (&["start", "--print-config", "--lock-lease=5s"], "unexpected argument"),
+    ] {
+        let output = quorate(arguments, &[]);
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(expected), "{output:?}");
     }
 }
 

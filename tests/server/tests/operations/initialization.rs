@@ -4,14 +4,14 @@
 use rustix::process::Signal;
 use tests::command::run;
 use tests::connect::{connect, rows};
-use tests::forming::{status, voters, wait_formed};
+use tests::forming::{status, voters, wait_formed, write_identity};
 use tests::server::http_get;
 use tests::wait::poll;
 use tests::{Options, Server};
 
 use crate::LIMIT;
 
-const INIT: [&str; 4] = ["init", "--insecure", "--adjudicators", "1"];
+const HINT: &str = "restart one node with --init";
 
 /// Prepares three nodes that share one `--join` list, without starting them.
 fn with_one_join_list() -> Vec<Server> {
@@ -44,37 +44,34 @@ fn init_on_a_wiped_first_node_creates_no_second_cluster() {
     let mut servers = with_one_join_list();
     servers.iter_mut().for_each(Server::spawn);
     wait_for_log(&servers[0], "has not joined a cluster yet", 3);
-    wait_for_log(&servers[0], "run on one node: quorate init", 1);
+    wait_for_log(&servers[0], HINT, 1);
     let first = servers[0].data_directory();
-    assert!(run(&first, &["status"]).stderr.contains("is waiting to join a cluster"));
-    assert_eq!(run(&first, &INIT).code, Some(0));
+    assert!(run(&first, &["status"]).stderr.contains(HINT));
+    servers[0].kill();
+    servers[0].options_mut().more.push("--init".to_owned());
+    servers[0].spawn();
     servers.iter().for_each(wait_ready);
     wait_formed(&servers[1], 3);
     let cluster = status(&servers[1])["cluster_id"].clone();
 
-    // Run `quorate init` before the node starts, while the other members are briefly unreachable.
+    // The node gets the identity of a new cluster, while the other members are briefly unreachable.
     wipe(&mut servers[0]);
-    assert_eq!(run(&first, &INIT).code, Some(0));
+    write_identity(&first, false);
+    let before = servers[0].log().matches("not creating a cluster yet").count();
     servers[1..].iter().for_each(|one| one.signal(Signal::STOP));
     servers[0].spawn();
-    wait_for_log(&servers[0], "not creating a cluster yet", 1);
+    wait_for_log(&servers[0], "not creating a cluster yet", before + 1);
     servers[2].kill();
     servers[1].signal(Signal::CONT);
     assert_eq!(servers[0].wait_exit().code(), Some(6));
-    assert!(servers[0].log().contains("quorate init was undone"), "{}", servers[0].log());
+    assert!(servers[0].log().contains("no new cluster was created"), "{}", servers[0].log());
 
-    // Run `quorate init` while the node waits to join a cluster that has no quorum.
+    // Despite --init, the node now waits to join the cluster, which has no quorum.
     let before = servers[0].log().matches("has not joined a cluster yet").count();
     servers[0].spawn();
     wait_for_log(&servers[0], "has not joined a cluster yet", before + 1);
-    let refused = run(&first, &INIT);
-    assert_eq!(refused.code, Some(6), "{refused:?}");
-    assert!(refused.stderr.contains("no new cluster was created"), "{refused:?}");
-
-    // Run `quorate init` after the node has joined under a new id.
     servers[2].spawn();
     wait_ready(&servers[0]);
-    assert_eq!(run(&first, &INIT).code, Some(6));
     assert_eq!(status(&servers[0])["cluster_id"], cluster);
 }
 
@@ -137,17 +134,15 @@ async fn ephemeral_reader_never_votes_and_is_removed_on_exit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn init_creates_the_cluster_that_the_waiting_node_was_started_for() {
+async fn directory_with_only_an_identity_gets_the_cluster_that_its_node_is_started_for() {
     let initialized = |options: Options| {
         let mut server = Server::prepare(options);
         let own = server.node_address().to_string();
         server.options_mut().more.extend(["--join".to_owned(), own]);
+        let id = write_identity(&server.data_directory(), false);
         server.spawn();
-        wait_for_log(&server, "run on one node: quorate init", 1);
-        let finished = run(&server.data_directory(), &["init"]);
         wait_ready(&server);
-        let id = status(&server)["cluster_id"].take();
-        assert!(finished.stdout.contains(id.as_str().expect("an id")), "{finished:?}");
+        assert_eq!(status(&server)["cluster_id"], id);
         server
     };
     let primary = initialized(Options::adjudicators(1).with(&["--home-regions=eu"]));
@@ -162,7 +157,7 @@ async fn init_creates_the_cluster_that_the_waiting_node_was_started_for() {
 fn insecure_start_is_refused_on_a_directory_that_was_initialized_with_tls() {
     let parent = tempfile::tempdir().expect("a directory");
     let directory = parent.path().join("data");
-    assert_eq!(run(&directory, &["init"]).code, Some(0));
+    write_identity(&directory, true);
     let addresses =
         ["--sql-addr=127.0.0.1:0", "--http-addr=127.0.0.1:0", "--node-addr=127.0.0.1:0"];
     let refused = run(&directory, &[&["start", "--insecure"][..], &addresses[..]].concat());

@@ -59,7 +59,7 @@ fn statements_make_few_calls_and_receive_only_what_they_need() {
 /// The node's programs must skip the rows that the transaction has changed, and end pages anywhere.
 #[test]
 fn scans_in_small_pages_see_the_writes_of_their_transaction() {
-    let options = ["--qp-isolation=process", "--tiny-thresholds=3", "--large-commit-lease=1min"];
+    let options = ["--qp-isolation=process", "--tiny-thresholds=3", "--lease=1min"];
     let server = Server::start(Options::default().with(&options));
     let mut wire = Wire::start(&server);
     wire.run("create table t (id int primary key, n int, k int); create index on t (k)");

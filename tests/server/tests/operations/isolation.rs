@@ -2,8 +2,6 @@
 
 #![allow(clippy::print_stdout, reason = "what a failing test prints is its report")]
 
-use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -11,9 +9,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 use tests::connect::{config, connect, failure, rows, sqlstate};
+use tests::forming::status;
 use tests::server::{processors, program};
 use tests::wait::{poll, poll_async};
-use tests::{Options, Server};
+use tests::{Options, Server, recycling};
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, NoTls};
 
@@ -214,22 +213,14 @@ async fn runaway_statement_kills_its_processor_but_not_the_node() {
     assert!(server.is_running());
 }
 
-fn upgrade(server: &Server, binary: &PathBuf) -> (bool, String) {
-    let output = Command::new(program())
-        .arg("upgrade")
-        .arg("--binary")
-        .arg(binary)
-        .arg("--data-dir")
-        .arg(server.data_directory())
-        .output()
-        .expect("the program runs");
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upgrade_replaces_all_processors_without_disconnects() {
-    let server = isolated(&[]);
+async fn installed_binary_replaces_all_processors_without_disconnects() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let installed = folder.path().join("quorate");
+    std::os::unix::fs::symlink("/bin/true", &installed).expect("a link");
+    let server =
+        isolated(&[&format!("--qp-binary={}", installed.display()), "--recycle-on-signal"]);
+    assert!(server.log().contains("refusing the installed binary"), "{}", server.log());
     let (idle, open) = (connect(&server).await, connect(&server).await);
     idle.batch_execute("create table t (n int); prepare own as select count(*) from t")
         .await
@@ -240,10 +231,11 @@ async fn upgrade_replaces_all_processors_without_disconnects() {
     if std::fs::hard_link(program(), &new).is_err() {
         std::fs::copy(program(), &new).expect("room for a copy");
     }
-    let (refused, text) = upgrade(&server, &PathBuf::from("/bin/true"));
-    assert!(!refused && text.contains("stay in service"), "{text}");
-    let (done, text) = upgrade(&server, &new);
-    assert!(done, "{text}");
+    std::fs::remove_file(&installed).expect("removed");
+    std::os::unix::fs::symlink(&new, &installed).expect("a link");
+    let is_accepted = || status(&server)["installed"]["problem"].is_null().then_some(());
+    poll(LIMIT, is_accepted).expect("the node examines the new file");
+    recycling::replace(&server);
     let serving = processors(&server)[0];
     let program = std::fs::read_link(format!("/proc/{serving}/exe")).expect("it runs");
     assert_eq!(program, new.canonicalize().expect("it is there"));

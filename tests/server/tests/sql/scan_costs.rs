@@ -291,7 +291,7 @@ async fn join_on_a_composite_key_is_estimated_with_one_match_for_each_row() {
 async fn lookups_cost_more_in_a_table_that_exceeds_the_cache() {
     let join = "explain select note from offer join item on id = price where price < 300";
     for (cache, method) in [("64MiB", "Nested Loop"), ("1MiB", "Hash Join")] {
-        let options = ["--qp-isolation", "thread", "--cache", cache, "--row-cache", "0"];
+        let options = ["--qp-isolation", "thread", "--cache", cache];
         let server = Server::start(Options::default().with(&options));
         let client = connect(&server).await;
         client.batch_execute(ORDERS).await.expect("defined");

@@ -16,7 +16,7 @@ async fn tiny_thresholds_option_treats_small_transactions_as_large() {
     for isolation in ["thread", "process"] {
         let mut options = Options::default().with(&["--qp-isolation", isolation]);
         options.environment.push(("QUORATE_TINY_THRESHOLDS".into(), "1".into()));
-        let server = Server::start(options.with(&["--large-commit-lease=1min"]));
+        let server = Server::start(options.with(&["--lease=1min"]));
         let client = connect(&server).await;
         rows(&client, "create table t (id int primary key)").await;
         rows(&client, "insert into t select generate_series(1, 300)").await;

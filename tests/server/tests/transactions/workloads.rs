@@ -90,8 +90,8 @@ const DAMAGES: &[(&str, &[&str])] = &[
 #[tokio::test]
 async fn tpcc_consistency_checks_pass_after_a_run_and_fail_on_damaged_data() {
     let server = Server::start(Options::default());
-    let run = "tpcc --load --warehouses 1 --items 500 --customers 30 --clients 6 --seconds 4 --max-tries 100 \
-               --check";
+    let run = "tpcc --init --warehouses 1 --items 500 --customers 30 --clients 6 --duration 4 --max-tries 100 \
+               --verify";
     let output = bench(&server, &run.split(' ').collect::<Vec<_>>());
     let found = report(&output);
     assert!(output.status.success(), "{found}");
@@ -132,7 +132,7 @@ async fn tpcc_consistency_checks_pass_after_a_run_and_fail_on_damaged_data() {
 #[tokio::test]
 async fn counter_benchmark_reports_no_conflicts_for_deltas() {
     let server = Server::start(Options::default());
-    let run = "counter --init --clients 16 --seconds 1 --warmup 0s --rounds 2";
+    let run = "counter --init --clients 16 --duration 1 --warmup 0s --rounds 2";
     let output = bench(&server, &run.split(' ').collect::<Vec<_>>());
     let found = report(&output);
     assert!(output.status.success(), "{found}");

@@ -109,7 +109,7 @@ async fn leader_steps_down_while_its_wal_sync_is_slow() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_leader_releases_the_locks_of_its_own_sessions() {
     let syncs = DelayedSyncs::new();
-    let flags = ["--concurrency=locking", "--lock-lease=1min"];
+    let flags = ["--concurrency=locking", "--lease=1min"];
     let (first, others) = (syncs.options().with(&flags), Options::default().with(&flags));
     let (servers, client) = cluster_with(first, others).await;
     retry(&client, "insert into t values (1) on conflict do nothing").await;

@@ -226,7 +226,7 @@ async fn changes_beside_ddl_stay_applicable_for_a_subscriber() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_transactions_are_sent_once_and_rolled_back_loads_never() {
-    let options = ["--tiny-thresholds=1", "--large-commit-lease=1min"];
+    let options = ["--tiny-thresholds=1", "--lease=1min"];
     let server = Server::start(Options::default().with(&options));
     let client = connect(&server).await;
     create_slot(&client, "s").await;

@@ -153,7 +153,7 @@ async fn postgres_subscriber_ends_with_equal_rows_after_ddl_large_transactions_a
     let seed = tests::seed();
     eprintln!("replay: SEED={seed} cargo test -p tests --test cluster postgres_subscriber_ends");
     let tiny = format!("--tiny-thresholds={seed}");
-    let options = [tiny.as_str(), "--version-retention=3s", "--large-commit-lease=20s"];
+    let options = [tiny.as_str(), "--version-retention=3s", "--lease=3s"];
     let nodes = forming::nodes(3, &Options::adjudicators(2).with(&options));
     let postgres = Postgres::start(&["wal_retrieve_retry_interval=200ms"]);
     let schema = SCHEMA.replace("DELTA", "with (merge = delta)");

@@ -185,8 +185,7 @@ async fn slot_of_a_connected_consumer_outlasts_a_quiet_period() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_node_repeats_the_unconfirmed_transactions_after_a_kill() {
-    let mut nodes =
-        forming::nodes(3, &Options::adjudicators(2).with(&["--advisory-lock-lease=5s"]));
+    let mut nodes = forming::nodes(3, &Options::adjudicators(2).with(&["--lease=3s"]));
     let (mut sql, mut feed) = (Wire::start(&nodes[0]), open(&nodes[2]));
     sql.run(SCHEMA);
     feed.run(CREATE);

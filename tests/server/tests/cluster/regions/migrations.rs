@@ -35,7 +35,7 @@ fn migration_commits_once_for_each_table() {
             "create table {table} (id int primary key, v int); insert into {table} values (1, 1), (2, 2);"
         )
     };
-    let options = Options::default().with(&["--ddl-lease=15s"]);
+    let options = Options::default();
     let regions = Regions::apart(&REGIONS, options, &(MIGRATED.map(create).concat() + PARTITIONED));
     // Three leases and the commit. The previous attempt's release and one renewal may be counted too.
     let commits = || metric(&regions.nodes[0], "quorate_adjudicator_commits_total").unwrap_or(0.0);

@@ -44,7 +44,7 @@ fn assert_reported(server: &Server) {
 
 #[tokio::test]
 async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
-    let uncached = Options::default().with(&["--cache", "1MiB", "--row-cache", "0"]);
+    let uncached = Options::default().with(&["--cache", "1MiB"]);
     let mut server = golden::open("format-3-objects", uncached);
     let table = largest_sstable(&server);
     flip_bit(&table, size(&table) / 2);

@@ -157,7 +157,7 @@ impl Run {
         let options = Options::adjudicators(plan.journals).with(&[
             "--min-election-timeout=1500ms",
             "--version-retention=2s",
-            "--cache=32MiB",
+            "--cache=128MiB",
         ]);
         let of_node = |node: &Node| match node.is_witness {
             true => options.clone().with(&["--role", "witness"]),

@@ -106,7 +106,7 @@ async fn migration_with_an_expired_ddl_lease_conflicts_with_writers() {
         ("create view v as table t; lock table v", insert, "40001"),
         ("alter table t add m int", insert, "committed"),
     ];
-    let server = Server::start(Options::default().with(&["--ddl-lease", "2s"]));
+    let server = Server::start(Options::default().with(&["--lease", "3s"]));
     let mut prepared = Vec::new();
     for (number, (migration, ..)) in cases.iter().enumerate() {
         let (one, two) = (connect(&server).await, connect(&server).await);
@@ -127,7 +127,7 @@ async fn migration_with_an_expired_ddl_lease_conflicts_with_writers() {
 
 #[tokio::test]
 async fn ddl_lease_blocks_only_commits_on_its_tables_until_rollback() {
-    let server = Server::start(Options::default().with(&["--ddl-lease", "15s"]));
+    let server = Server::start(Options::default().with(&["--lease", "15s"]));
     let (one, two) = (connect(&server).await, connect(&server).await);
     run(&one, "create table t (n int); create table other (n int)").await;
     run(&one, "begin; savepoint s; alter table t add m int").await;

@@ -18,7 +18,7 @@ async fn paused_node_cannot_commit_after_its_lease_expires() {
     // their snapshots are too old. The test would then pass even if a transaction could commit
     // under an expired lock.
     let options = Options::adjudicators(1).with(&["--min-election-timeout", "1min"]);
-    let short_lease = options.clone().with(&["--advisory-lock-lease", "6s"]);
+    let short_lease = options.clone().with(&["--lease", "3s"]);
     let servers = forming::nodes_of(vec![options.clone(), short_lease, options], None);
     assert_eq!(forming::leaders(&servers[0]), [1]);
     let (frozen, other) = (&servers[1], connect(&servers[0]).await);

@@ -12,7 +12,7 @@ const SETUP: &str = "create table t (id int primary key, n int); insert into t v
 const LOCK: &str = "begin; select n from t where id = 1 for update";
 
 fn short_lease(options: Options) -> Options {
-    locking(options).with(&["--lock-lease", "3s"])
+    locking(options).with(&["--lease", "3s"])
 }
 
 async fn increment(server: &Server) {

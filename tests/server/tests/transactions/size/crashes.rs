@@ -205,8 +205,8 @@ async fn large_commit_is_atomic_across_a_crash() {
 async fn other_nodes_finish_a_crashed_nodes_large_commit() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let archive = folder.path().join("archive").display().to_string();
-    let lease = format!("{}s", 4 + row_count() / 200_000);
-    let primary = options().with(&["--large-commit-lease", &lease, "--archive", &archive]);
+    let lease = format!("{}s", 3 + row_count() / 1_200_000);
+    let primary = options().with(&["--lease", &lease, "--archive", &archive]);
     let nodes = forming::nodes(3, &primary);
     let standby = Some(global::standby(&nodes[2], options()));
     campaign(nodes, Copies { standby, archive: Some(&archive) }, setting("LARGE_KILLS", 2)).await;

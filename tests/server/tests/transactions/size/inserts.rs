@@ -118,7 +118,7 @@ impl Pair {
     async fn start(options: Options) -> Pair {
         let node = Server::start(options);
         let flags = ["--role=gateway", "--tiny-thresholds=1", "--qp-isolation=thread"];
-        let options = Options::default().with(&flags).with(&["--large-commit-lease=10min"]);
+        let options = Options::default().with(&flags).with(&["--lease=2min"]);
         let gateway = forming::join(&node, vec![options]).remove(0);
         let client = connect(&node).await;
         run(&client, TABLE).await;

@@ -15,7 +15,7 @@ const FILLERS: usize = 4;
 
 /// Starts a node whose adjudicators keep at most 512 keys of conflict history each.
 async fn server_with_short_history() -> (Server, Client, Client) {
-    let options = ["--tiny-thresholds=3", "--large-commit-lease=1min", "--lock-lease=1min"];
+    let options = ["--tiny-thresholds=3", "--lease=1min"];
     let server = Server::start(Options::default().with(&options));
     let (migration, other) = (connect(&server).await, connect(&server).await);
     for filler in 0..FILLERS {

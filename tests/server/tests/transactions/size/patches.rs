@@ -157,7 +157,7 @@ async fn stop_after_commit_point(client: &Client, gateway: &Server) -> JoinHandl
 
 fn gateway(node: &Server) -> Server {
     let flags = ["--role=gateway", "--tiny-thresholds=1", "--qp-isolation=thread"];
-    let options = Options::default().with(&flags).with(&["--large-commit-lease=10min"]);
+    let options = Options::default().with(&flags).with(&["--lease=2min"]);
     forming::join(node, vec![options]).remove(0)
 }
 

@@ -96,7 +96,7 @@ async fn duplicate_is_found_in_both_parts_of_a_scattered_index() {
 /// started, when it must already return freed memory.
 #[tokio::test]
 async fn copy_of_scattered_rows_keeps_no_large_values_in_memory() {
-    let sizes = ["--max-memory=1GiB", "--cache=16MiB", "--row-cache=16MiB"];
+    let sizes = ["--max-memory=1GiB", "--cache=32MiB"];
     let server = Server::start(Options::default().with(&sizes));
     let (client, (before, _)) = (connect(&server).await, server.memory_bytes());
     run(&client, "begin; create table t (id int primary key, title text, body text)").await;

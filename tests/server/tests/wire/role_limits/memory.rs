@@ -129,7 +129,7 @@ async fn parsed_statements_and_bound_portals_count_against_their_role() {
 
 #[tokio::test]
 async fn role_without_a_limit_is_refused_before_others_lack_memory() {
-    for server in servers(&["--max-memory=256MiB", "--cache=16MiB", "--row-cache=16MiB"]) {
+    for server in servers(&["--max-memory=256MiB", "--cache=32MiB"]) {
         set_up(&server, "").await;
         let (app, other) = (log_in(&server, "app").await, log_in(&server, "other").await);
         until_refused(&app, |number| format!("prepare p{number} as select repeat('x', 4000000)"))

@@ -25,12 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The temporary clone's `pg_hba.conf`. It admits only `admin`, who gets a new password in the
 /// clone. The other roles still have their archived passwords, so these rules must keep them out.
 const ACCESS_RULES: &str = "hostssl all admin 127.0.0.1/32 scram-sha-256\n";
-const NODE_OPTIONS: [&str; 7] = [
+const NODE_OPTIONS: [&str; 6] = [
     "--sql-addr=127.0.0.1:0",
     "--http-addr=127.0.0.1:0",
     "--node-addr=127.0.0.1:0",
     "--cache=32MiB",
-    "--row-cache=0",
     "--disk-reserve=16MiB",
     "--end-with-parent",
 ];
