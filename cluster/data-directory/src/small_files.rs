@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use archive::service::SettingsChange;
 use exit::files::write_private;
+use exit::text::parse_json;
 use exit::{Code, Exit, from_io};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -57,8 +58,6 @@ const ALL: &[SmallFile<'_>] = &[
 const DIGITS: [u8; 2] = *b" \t";
 /// The generation and the checksum, between two line feeds.
 const TRAILER_BYTES: usize = u128::BITS as usize + 2;
-/// Some editors put this before the text.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Held while a file is changed, so that a repair cannot undo a concurrent write.
 static WRITING: Mutex<()> = Mutex::new(());
@@ -95,13 +94,9 @@ struct Current {
     damage: Option<String>,
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes))
-}
-
 impl<'a> SmallFile<'a> {
     pub(crate) const fn json<T: DeserializeOwned>(name: &'a str) -> SmallFile<'a> {
-        SmallFile { name, is_valid: |bytes| parse::<T>(bytes).is_ok() }
+        SmallFile { name, is_valid: |bytes| parse_json::<T>(bytes).is_ok() }
     }
 
     /// The paths of the file and of its copy.
@@ -119,7 +114,7 @@ impl<'a> SmallFile<'a> {
     }
 
     pub fn read_json<T: DeserializeOwned>(self, directory: &Path) -> Result<Option<T>, Exit> {
-        let parsed = self.read(directory)?.map(|bytes| parse(&bytes)).transpose();
+        let parsed = self.read(directory)?.map(|bytes| parse_json(&bytes)).transpose();
         parsed.map_err(|error| self.damaged(directory, &error.to_string()))
     }
 

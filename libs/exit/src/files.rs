@@ -8,18 +8,15 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::text::parse_json;
 use crate::{Code, Exit, from_io};
-
-/// Some editors put this before the text.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reads and parses a JSON file. Returns `None` if the file does not exist.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Exit> {
     match std::fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes))
-            .map_err(|error| {
-                Exit::new(Code::Corrupt, format!("{} is damaged: {error}", path.display()))
-            }),
+        Ok(bytes) => parse_json(&bytes).map_err(|error| {
+            Exit::new(Code::Corrupt, format!("{} is damaged: {error}", path.display()))
+        }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(from_io(path, "read", &error)),
     }

@@ -49,7 +49,7 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::File::open(path)?.take(MAXIMUM_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     match bytes.len() > MAXIMUM_BYTES {
         true => Err(io::Error::other(too_large())),
-        false => Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec()),
+        false => Ok(exit::text::decode_lossy(&bytes).into_bytes()),
     }
 }
 

@@ -158,7 +158,7 @@ impl Keys {
 }
 
 fn store(path: &Path, json: &[u8]) -> Result<(), exit::Exit> {
-    if fetch::read_file(path).is_ok_and(|stored| stored == json) {
+    if std::fs::read(path).is_ok_and(|stored| stored == json) {
         return Ok(());
     }
     if let Some(folder) = path.parent() {

@@ -59,12 +59,13 @@ pub fn read_password(file: &Path) -> Result<String, Exit> {
     let invalid = |reason: &str| {
         Exit::new(Code::Usage, format!("--admin-password-file {}: {reason}", file.display()))
     };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     std::fs::File::open(file)
-        .and_then(|file| file.take(MAXIMUM_BYTES).read_to_string(&mut text))
+        .and_then(|file| file.take(MAXIMUM_BYTES).read_to_end(&mut bytes))
         .map_err(|error| invalid(&error.to_string()))?;
-    let password = text.trim_start_matches('\u{feff}').trim();
-    if password.lines().count() != 1 || text.len() as u64 == MAXIMUM_BYTES {
+    let text = exit::text::decode(&bytes).map_err(|error| invalid(&error.to_string()))?;
+    let password = text.trim();
+    if password.lines().count() != 1 || bytes.len() as u64 == MAXIMUM_BYTES {
         return Err(invalid("expected one line of less than 1 KiB"));
     }
     Ok(password.to_owned())

@@ -17,7 +17,7 @@ pub fn read_limited(file: &Path) -> io::Result<String> {
         return Err(io::Error::other(format!("it is larger than {} MiB", MAX_RULES_BYTES >> 20)));
     }
     // Comments can have any encoding. The parser refuses such bytes elsewhere.
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    Ok(exit::text::decode_lossy(&bytes))
 }
 
 /// Describes the number and the error of an invalid line of `file`.

@@ -138,13 +138,15 @@ impl Policy {
 
     /// Parses a policy file. Relative paths in it are resolved against `folder`.
     pub fn parse(bytes: &[u8], folder: &Path) -> Result<Policy, PolicyError> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        let text = &exit::text::decode(bytes).map_err(|invalid| {
+            let valid = invalid.lossy.chars().take_while(|one| *one != char::REPLACEMENT_CHARACTER);
+            let line = valid.filter(|one| *one == '\n').count() + 1;
+            PolicyError::Invalid { line, message: "the file is not UTF-8".to_owned() }
+        })?;
         let invalid = |(offset, message): (usize, String)| PolicyError::Invalid {
-            line: bytes.iter().take(offset).filter(|byte| **byte == b'\n').count() + 1,
+            line: text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1,
             message,
         };
-        let text = std::str::from_utf8(bytes)
-            .map_err(|error| invalid((error.valid_up_to(), "the file is not UTF-8".to_owned())))?;
         let file: file::File = toml::from_str(text).map_err(|error| {
             invalid((error.span().map_or(0, |span| span.start), error.message().to_owned()))
         })?;
@@ -270,8 +272,11 @@ nodes = [
     }
 
     #[test]
-    fn rollout_policy_accepts_byte_order_mark_and_crlf() {
-        let policy = parse(&format!("\u{feff}{}", POLICY.replace('\n', "\r\n"))).expect("valid");
+    fn rollout_policy_accepts_utf16_and_crlf() {
+        let text = POLICY.replace('\n', "\r\n");
+        let units = std::iter::once(0xFEFF).chain(text.encode_utf16());
+        let bytes = Vec::from_iter(units.flat_map(u16::to_le_bytes));
+        let policy = Policy::parse(&bytes, Path::new("/base")).expect("valid");
         assert_eq!(policy.binary, Some("/base/new/quorate".into()));
         assert_eq!((policy.rings[0].bake.as_secs(), policy.gates.settle.as_secs()), (5_400, 7));
         let [local, remote] = &policy.clusters[0].nodes[..] else { panic!("two nodes") };
@@ -304,7 +309,7 @@ nodes = [
             ("/two", "two", "line 11: cluster a: paths on another host"),
             ("agent", "ssh", "line 16: unknown field `ssh`"),
         ] {
-            let text = format!("\u{feff}{}", POLICY.replace(right, wrong).replace('\n', "\r\n"));
+            let text = POLICY.replace(right, wrong).replace('\n', "\r\n");
             let error = parse(&text).expect_err(wrong).to_string();
             assert!(error.starts_with(expected), "{wrong}: {error}");
         }

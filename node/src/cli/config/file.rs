@@ -67,8 +67,7 @@ impl ConfigFile {
         if bytes.len() as u64 > MAXIMUM_BYTES {
             return Err(unreadable("a configuration file has at most 1 MiB".to_owned()));
         }
-        let text = decode(&bytes).ok_or_else(|| unreadable("it is not UTF-8 text".to_owned()))?;
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
+        let text = exit::text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
         Ok(ConfigFile { path: path.to_owned(), text })
     }
 
@@ -207,18 +206,6 @@ impl ConfigFile {
     fn invalid(&self, line: usize, problem: Problem) -> Error {
         Error::Invalid { path: self.path.clone(), line, problem }
     }
-}
-
-/// Decodes the configuration file as UTF-8, or as UTF-16 if it has a byte order mark. Windows
-/// PowerShell writes the latter.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 fn unknown(key: String, value: &DeValue<'_>, command: &Command) -> Problem {
