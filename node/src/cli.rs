@@ -21,7 +21,7 @@ use admin::node_options::NodeOptions;
 use admin::{backup, cert, check, restore, safe_to_stop, status};
 use clap::{Args, Parser, Subcommand};
 use data_directory::origin::Method;
-use exit::{Code, Exit};
+use exit::{Code, Exit, eprintln};
 use units::parse_duration;
 
 pub use self::start_options::{StartOptions, validate_home_regions};
@@ -302,7 +302,8 @@ pub async fn run(command_line: CommandLine) -> Result<ExitCode, Exit> {
         }
         Command::Token(options) => admin::token::run(options).await.map(|()| ExitCode::SUCCESS),
         Command::Completions { shell } => {
-            manual::print_completions(shell).map(|()| ExitCode::SUCCESS)
+            manual::print_completions(shell);
+            Ok(ExitCode::SUCCESS)
         }
         Command::Man { directory } => manual::write_pages(&directory).map(|()| ExitCode::SUCCESS),
         Command::Node(NodeCommand::Ls(options)) => show(options, status::Part::Nodes).await,

@@ -45,7 +45,7 @@ pub fn run() -> ExitCode {
     keep_freed_memory(SHORT_PURGE_DELAY);
     let command_line = match cli::config::parse() {
         Ok(Some(command_line)) => command_line,
-        Ok(None) => return ExitCode::SUCCESS,
+        Ok(None) => return finished(ExitCode::SUCCESS),
         Err(exit) => return failed(&exit),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -66,14 +66,22 @@ pub fn run() -> ExitCode {
     let runtime = ManuallyDrop::new(runtime);
     let result = runtime.block_on(cli::run(command_line));
     match result {
-        Ok(code) => code,
+        Ok(code) => finished(code),
         Err(exit) if exit.code == exit::Code::Restart => failed(&server::restart::exec(&exit)),
         Err(exit) => failed(&exit),
     }
 }
 
-#[expect(clippy::print_stderr, reason = "a fatal error goes to standard error")]
+fn finished(code: ExitCode) -> ExitCode {
+    match exit::output::check() {
+        Ok(()) => code,
+        Err(exit) if code == ExitCode::SUCCESS => failed(&exit),
+        // The command's own failure says more.
+        Err(_) => code,
+    }
+}
+
 fn failed(exit: &exit::Exit) -> ExitCode {
-    eprintln!("quorate: {exit}");
+    exit::eprintln!("quorate: {exit}");
     ExitCode::from(exit.code as u8)
 }

@@ -82,9 +82,7 @@ pub async fn run(options: BenchOptions) -> Result<i32, BenchError> {
             Err(BenchError::Options(message))
         }
         Err(BenchError::Connect(error)) => {
-            use std::io::Write;
-            writeln!(std::io::stderr(), "quorate bench: error: {error}")
-                .map_err(BenchError::Output)?;
+            exit::eprintln!("quorate bench: error: {error}");
             Ok(EXIT_CONNECTION)
         }
         Err(error) => Err(error),
@@ -100,9 +98,7 @@ pub async fn execute(options: &BenchOptions) -> Result<Option<ActionReport>, Ben
     options.validate()?;
     let sites = Sites::find(options).await?;
     if let Some(warning) = sites.warning(options) {
-        use std::io::Write;
-        writeln!(std::io::stderr(), "quorate bench: warning: {warning}")
-            .map_err(BenchError::Output)?;
+        exit::eprintln!("quorate bench: warning: {warning}");
     }
     let workload = Workload::from_options(options, sites.count());
     match options.action {

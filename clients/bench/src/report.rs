@@ -1,7 +1,6 @@
 //! The results of a run, in the form that `--json` prints.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -315,7 +314,8 @@ impl ActionReport {
         } else {
             crate::text::render(self)
         };
-        std::io::stdout().write_all(text.as_bytes()).map_err(BenchError::Output)
+        exit::output::print(format_args!("{text}"));
+        Ok(())
     }
 }
 

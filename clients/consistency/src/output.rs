@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-use exit::Exit;
+use exit::{Exit, eprintln, println};
 use html_report::{Anomaly, Block, Fault, Report, Section, Table};
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ use crate::{edn, name};
 
 /// Prints a line of progress. A closed terminal must not prevent the cleanup, so errors are ignored.
 pub fn note(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
+    eprintln!("{line}");
 }
 
 fn unwritable(path: &Path) -> impl Fn(io::Error) -> Exit {
@@ -48,11 +48,7 @@ pub fn conclude(options: &Options, record: &Record) -> Result<Verdict, Exit> {
     });
     let result =
         if options.json { format!("{:#}", json(run, &checked)) } else { text(run, &checked) };
-    if let Err(error) = writeln!(io::stdout(), "{result}")
-        && error.kind() != io::ErrorKind::BrokenPipe
-    {
-        return Err(Exit::failure(format!("could not print the result: {error}")));
-    }
+    println!("{result}");
     match saved.and(exported).and(reported) {
         Err(exit) if checked.verdict == Verdict::Invalid => note(&exit.message),
         written => written?,

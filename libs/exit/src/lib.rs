@@ -1,10 +1,11 @@
 //! Fatal errors and their exit codes, shared by `quorate start` and the operator commands.
 //!
 //! [`files`] reads and writes small private files, and reports its failures as fatal errors.
-//! [`text`] decodes the files that people edit.
+//! [`text`] decodes the files that people edit, and [`output`] prints.
 //! [`BUILD_WARNING`] is the warning that the commands share.
 
 pub mod files;
+pub mod output;
 pub mod text;
 
 use std::process::ExitCode;

@@ -83,7 +83,6 @@ fn ignore_empty_variables(command: Command) -> Command {
 
 /// Parses the process's arguments. Returns `None` after `--print-config`; exits after help or an
 /// invalid flag.
-#[expect(clippy::print_stdout, reason = "the configuration is the output of --print-config")]
 pub fn parse() -> Result<Option<CommandLine>, Exit> {
     let command = ignore_empty_variables(command());
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -97,10 +96,9 @@ pub fn parse() -> Result<Option<CommandLine>, Exit> {
     if let Some(start) = matches.subcommand_matches(START)
         && start.get_flag(PRINT_CONFIG)
     {
-        print!(
-            "{}",
-            describe(selected(&command, &matches).0, start, &settings, |_, text| text.to_owned())
-        );
+        let text =
+            describe(selected(&command, &matches).0, start, &settings, |_, text| text.to_owned());
+        exit::output::print(format_args!("{text}"));
         return Ok(None);
     }
     let mut parsed = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

@@ -1,13 +1,13 @@
 //! `quorate endpoint`: its options and its output.
 
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{ErrorKind, IsTerminal};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
 use endpoint::{Config, Endpoint, Error, Preferences, Routes, Service};
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use rustix::process::{Resource, Signal, getrlimit, set_parent_process_death_signal};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -144,23 +144,17 @@ pub async fn run(options: EndpointOptions) -> Result<(), Exit> {
 async fn serve(options: &EndpointOptions) -> Result<(), Exit> {
     let endpoint = Endpoint::start(options.config()?).await.map_err(exit_of)?;
     let is_json = options.json || !std::io::stdout().is_terminal();
-    print(&listening(options, &endpoint, is_json));
+    println!("{}", listening(options, &endpoint, is_json));
     let mut routes = endpoint.routes();
     let mut printed = String::new();
     loop {
         let line = describe(&routes.borrow_and_update(), is_json);
         if line != printed {
-            print(&line);
+            println!("{line}");
             printed = line;
         }
         routes.changed().await.map_err(|_| Exit::failure("the topology poller stopped"))?;
     }
-}
-
-/// Prints a line to standard output. Errors are ignored, so that a closed output does not stop the
-/// proxy.
-fn print(line: &str) {
-    drop(writeln!(std::io::stdout(), "{line}"));
 }
 
 fn exit_of(error: Error) -> Exit {

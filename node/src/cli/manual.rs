@@ -1,6 +1,5 @@
 //! `quorate completions` and `quorate man`: generated from the definition of the command line.
 
-use std::io::Write;
 use std::path::Path;
 
 use clap_complete::Shell;
@@ -8,12 +7,11 @@ use exit::Exit;
 
 use super::config;
 
-pub fn print_completions(shell: Shell) -> Result<(), Exit> {
+pub fn print_completions(shell: Shell) {
     // Generate into a buffer, because clap_complete panics if its output is closed.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut config::command(), "quorate", &mut script);
-    let written = std::io::stdout().write_all(&script);
-    written.map_err(|error| Exit::failure(format!("could not write the script: {error}")))
+    exit::output::print(format_args!("{}", String::from_utf8_lossy(&script)));
 }
 
 pub fn write_pages(directory: &Path) -> Result<(), Exit> {

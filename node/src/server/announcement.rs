@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use data_directory::{DataDirectory, PASSWORD_FILE};
+use exit::println;
 
 use crate::cli::StartOptions;
 use crate::cli::address::with_port;
 use crate::http::{NodeStatus, console};
 use crate::server::certificate_folder;
 
-#[expect(clippy::print_stdout, reason = "the connection block is this command's output")]
 pub fn announce(
     options: &StartOptions,
     directory: &DataDirectory,
@@ -93,7 +93,6 @@ pub fn announce(
     println!("Ctrl-C stops the node; the data is kept.");
 }
 
-#[expect(clippy::print_stdout, reason = "a part of the connection block")]
 fn announce_sql(
     directory: &DataDirectory,
     status: &NodeStatus,
@@ -111,7 +110,6 @@ fn announce_sql(
     println!("shell      quorate sql --data-dir {}", directory.path.display());
 }
 
-#[expect(clippy::print_stdout, reason = "the final output of a decommissioned node")]
 pub fn announce_removal(directory: &DataDirectory) {
     let (node, path) = (directory.identity.node_id, directory.path.display());
     println!("node {node} has left the cluster; {path} can be removed");

@@ -2,14 +2,13 @@
 
 pub mod key;
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use archive::service::{Health, SettingsChange, Status, blocking, check_retention, key_setting};
 use archive::{Archive, KeySource, Summary, WallTime, verify};
 use clap::{Args, Subcommand};
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use indicatif::HumanBytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -190,9 +189,8 @@ impl Access {
     }
 }
 
-/// Prints a line and ignores errors, so that a closed pipe does not interrupt a command.
 pub fn print_line(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
+    println!("{text}");
 }
 
 pub async fn ask<T: DeserializeOwned>(

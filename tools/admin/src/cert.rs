@@ -15,7 +15,7 @@ use std::time::Duration;
 use certificates::issue::{self, Authority, DAY, Kind, Request};
 use certificates::{files, renewal, revocation};
 use clap::{Args, Subcommand};
-use exit::{Code, Exit, from_io};
+use exit::{Code, Exit, from_io, println};
 use transport::certificates::certified_id;
 use units::time_between;
 
@@ -196,7 +196,6 @@ fn node_request(node: u64, hosts: Vec<String>, lifetime: Duration) -> Result<Req
     Ok(Request { kind: Kind::Node, subject: format!("node {node}"), names, lifetime })
 }
 
-#[expect(clippy::print_stdout, reason = "the result is this command's output")]
 fn print_line(line: &str) {
     println!("{line}");
 }

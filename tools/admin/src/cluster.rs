@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::{Command, Divide, Identity, PlacementMode};
@@ -313,7 +313,6 @@ fn pending_work_with_causes(command: &Command, document: &StatusDocument) -> Vec
     left
 }
 
-#[expect(clippy::print_stdout, reason = "progress is this command's output")]
 pub(super) fn print(line: &str) {
     println!("{line}");
 }

@@ -1,6 +1,6 @@
 //! `quorate node compact`: makes a running node free the space of its garbage now.
 
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use hyper::StatusCode;
 
 use crate::api::{COMPACTION_PATH, CompactionOutcome};
@@ -8,7 +8,6 @@ use crate::http_client;
 use crate::node_options::NodeOptions;
 
 /// Returns when the node has finished.
-#[expect(clippy::print_stdout, reason = "the sizes are this command's output")]
 pub async fn run(node: &NodeOptions) -> Result<(), Exit> {
     let mut reply = http_client::post(node.client()?, COMPACTION_PATH, &()).await?;
     match reply.status() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
-use exit::{Code, Exit};
+use exit::{Code, Exit, eprintln, println};
 use replication::inventory::Part;
 use replication::{Command, Operation, Outcome, Report};
 use units::parse_duration;
@@ -141,7 +141,6 @@ impl RpoLimit {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the report is this command's output")]
 async fn run(node: &NodeOptions, command: &Command, json: bool) -> Result<(), Exit> {
     let submitted = async { submit(node.client()?, command).await }.await;
     let report = submitted.unwrap_or_else(|exit| {
@@ -164,7 +163,6 @@ async fn run(node: &NodeOptions, command: &Command, json: bool) -> Result<(), Ex
 }
 
 /// Runs a command on a node, and prints its progress to standard error.
-#[expect(clippy::print_stderr, reason = "progress must not mix with the report")]
 pub async fn submit(node: impl Into<Client>, command: &Command) -> Result<Report, Exit> {
     let mut reply = http_client::post(node, REPLICATION_PATH, command).await?;
     match reply.status().as_u16() {

@@ -12,7 +12,7 @@ use archive::{Archive, Image, KeyRange, Location, Parent, Summary, Target, WallT
 use clap::{Arg, Args};
 use data_directory::origin::{FirstStart, Method, Origin};
 use data_directory::{DataDirectory, DirectoryLock};
-use exit::{Exit, from_io};
+use exit::{Exit, eprintln, from_io};
 use indicatif::{HumanBytes, ProgressBar};
 use membership::Identity;
 use membership::member::identity::ClusterConfig;

@@ -2,12 +2,12 @@
 //! to inspect and restart their nodes.
 
 use std::ffi::OsString;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use data_directory::Running;
-use exit::{Code, Exit};
+use exit::{Code, Exit, eprintln, println};
 use protocol::ClusterVersion;
 use rollout::agent::{Agent, NodeApi};
 use rollout::observation::Release;
@@ -107,10 +107,8 @@ pub fn environment_for_new_nodes() -> Vec<(OsString, OsString)> {
     std::env::vars_os().filter(|(name, _)| !name.to_str().is_some_and(is_option)).collect()
 }
 
-/// Writes a progress line to standard error. Write errors are ignored, so that a closed terminal or
-/// pipe does not end an operation halfway.
 pub fn progress(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    eprintln!("{line}");
 }
 
 pub async fn run(options: RolloutOptions) -> Result<(), Exit> {
@@ -136,7 +134,6 @@ pub async fn run(options: RolloutOptions) -> Result<(), Exit> {
     code.map_or(Ok(()), |code| Err(Exit::new(code, report.message)))
 }
 
-#[expect(clippy::print_stdout, reason = "the report is this command's output")]
 fn print(report: &Report, json: bool, code: Option<Code>) {
     if json {
         return println!("{}", serde_json::to_string(report).expect("plain data"));
@@ -150,7 +147,6 @@ fn print(report: &Report, json: bool, code: Option<Code>) {
 
 /// Serves one call of the rollout agent, the helper that `quorate rollout` runs on each node's
 /// host: reads the request from standard input, and prints the response.
-#[expect(clippy::print_stdout, reason = "the response is this command's output")]
 pub async fn serve_request() -> Result<(), Exit> {
     let request = serde_json::from_reader(std::io::stdin().take(MAXIMUM_REQUEST_BYTES))
         .map_err(|error| Exit::failure(format!("invalid agent request: {error}")))?;

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use membership::table::record::{NodeState, PlacementMode};
 
 use crate::api::STATUS_PATH;
@@ -81,12 +81,10 @@ pub async fn fetch(node: impl Into<Client>) -> Result<StatusDocument, Exit> {
     })
 }
 
-#[expect(clippy::print_stdout, reason = "the list is this command's output")]
 fn show_json(entries: &impl serde::Serialize) {
     println!("{}", serde_json::to_string(entries).expect("plain data"));
 }
 
-#[expect(clippy::print_stdout, reason = "the list is this command's output")]
 fn show_nodes(document: &StatusDocument) {
     let width = document.nodes.iter().map(|one| one.node_id.to_string().len()).fold(4, usize::max);
     println!(
@@ -117,7 +115,6 @@ fn show_nodes(document: &StatusDocument) {
     document.division_reasons.iter().chain(&document.messages).for_each(|line| println!("{line}"));
 }
 
-#[expect(clippy::print_stdout, reason = "the list is this command's output")]
 fn show_journals(document: &StatusDocument) {
     let list = |nodes: &[u64]| {
         let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
@@ -142,7 +139,6 @@ fn show_journals(document: &StatusDocument) {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the status is this command's output")]
 fn show(document: &StatusDocument, json: bool) {
     if json || !std::io::stdout().is_terminal() {
         println!("{}", serde_json::to_string(document).expect("plain data"));
@@ -226,7 +222,6 @@ fn show(document: &StatusDocument, json: bool) {
 }
 
 /// Prints the connection URL of the local node, or of all nodes with a tag.
-#[expect(clippy::print_stdout, reason = "the URL is this command's output")]
 pub async fn print_url(node: &LocalNode, tag: Option<&str>) -> Result<(), Exit> {
     let not_ready = |message: String| Exit::new(Code::NotReady, message);
     let target = node.sql_target()?;

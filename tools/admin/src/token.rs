@@ -1,12 +1,11 @@
 //! `quorate token`: issues login tokens without an identity provider, and rotates their key.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use tokens::{KEY_SET_FILE, SigningKey, default_audience};
 use units::time_between;
 
@@ -43,10 +42,6 @@ pub struct TokenOptions {
     node: NodeOptions,
 }
 
-fn print(line: &str) -> Result<(), Exit> {
-    writeln!(std::io::stdout(), "{line}").map_err(|error| Exit::failure(format!("stdout: {error}")))
-}
-
 pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     let folder = &options.token_dir;
     let key_set = folder.join(KEY_SET_FILE);
@@ -54,9 +49,8 @@ pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     let key_set = key_set.display();
     if options.prepare_key {
         let id = SigningKey::prepare(folder)?.id();
-        return print(&format!(
-            "Key {id} is prepared. Copy {key_set} to every node, then run --new-key."
-        ));
+        println!("Key {id} is prepared. Copy {key_set} to every node, then run --new-key.");
+        return Ok(());
     }
     if options.forget_old_keys {
         // Whoever has the old key may have the prepared one too.
@@ -68,13 +62,15 @@ pub async fn run(options: TokenOptions) -> Result<(), Exit> {
     }
     let Some(subject) = &options.subject else {
         let id = key.id();
-        return print(&format!("Tokens are signed with key {id}. Every node needs {key_set}."));
+        println!("Tokens are signed with key {id}. Every node needs {key_set}.");
+        return Ok(());
     };
     let audience = match options.audience {
         Some(audience) => audience,
         None => default_audience(&global_id(&options.node).await?),
     };
-    print(&key.issue(subject, &audience, options.valid))
+    println!("{}", key.issue(subject, &audience, options.valid));
+    Ok(())
 }
 
 async fn global_id(node: &NodeOptions) -> Result<String, Exit> {

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
-use exit::{Code, Exit};
+use exit::{Code, Exit, println};
 use replication::Outcome;
 use replication::inventory::Part;
 use rollout::agent::process::Launch;
@@ -174,7 +174,6 @@ impl Report {
         Report { active, blue: Some(blue), green: Some(green), ..self }
     }
 
-    #[expect(clippy::print_stdout, reason = "the report is this command's output")]
     fn print(&self, json: bool, is_success: bool) {
         if json {
             return println!("{}", serde_json::to_string(self).expect("plain data"));

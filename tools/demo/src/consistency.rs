@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consistency_check::record::Fault;
 use consistency_check::{Injected, Options, Phase, Signals, Verdict};
-use exit::Exit;
+use exit::{Exit, eprintln};
 use rustix::process::Signal;
 use shell::connection::ConnectOptions;
 use tokio::time::sleep;

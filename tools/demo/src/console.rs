@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use admin::api::{LOGIN_STATE_PATH, REPORT_PATH};
 use admin::http_client;
-use exit::Exit;
+use exit::{Exit, println};
 use futures::future::{BoxFuture, join_all};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -49,7 +49,6 @@ struct DemoHost {
 }
 
 /// Starts the console and prints its address. `login` is how the shell connects.
-#[expect(clippy::print_stdout, reason = "the address is this command's output")]
 pub async fn start(nodes: &Arc<Mutex<Nodes>>, login: &shell::ShellOptions) -> Result<(), Exit> {
     let failed = |error| Exit::failure(format!("could not start the console: {error}"));
     let locked = nodes.lock().await;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use exit::{Code, Exit, from_io};
+use exit::{Code, Exit, from_io, println};
 use replication::Operation;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::Mutex;
@@ -187,7 +187,6 @@ async fn run_shell(options: shell::ShellOptions) -> Result<i32, Exit> {
 
 /// Prints a psql command for each node. Returns the options with which the demo's SQL shell
 /// connects to the first node.
-#[expect(clippy::print_stdout, reason = "where clients connect is this command's output")]
 fn print_endpoints(
     nodes: &Nodes,
     took: Duration,

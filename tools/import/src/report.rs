@@ -2,9 +2,9 @@
 //! error.
 
 use std::cell::{Cell, RefCell};
-use std::io::Write;
 use std::time::{Duration, Instant};
 
+use exit::{eprintln, println};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -70,10 +70,10 @@ impl Report {
         change(&mut self.document.borrow_mut());
     }
 
-    /// Prints a result. A closed pipe is ignored, because it must not end a switch.
+    /// Prints a result.
     pub fn line(&self, text: &str) {
         if !self.json {
-            self.bar.suspend(|| drop(writeln!(std::io::stdout(), "{}", printable(text))));
+            self.bar.suspend(|| println!("{}", printable(text)));
         }
     }
 
@@ -82,7 +82,7 @@ impl Report {
             self.bar.set_message(printable(text));
         } else if self.last_logged.get().elapsed() >= LOG_INTERVAL {
             self.last_logged.set(Instant::now());
-            drop(writeln!(std::io::stderr(), "{}", printable(text)));
+            eprintln!("{}", printable(text));
         }
     }
 
@@ -109,7 +109,7 @@ impl Report {
             document.ok = error.is_none();
             document.error = error.map(Error::to_string);
             let text = serde_json::to_string_pretty(&*document).expect("all keys are strings");
-            drop(writeln!(std::io::stdout(), "{text}"));
+            println!("{text}");
         }
     }
 }

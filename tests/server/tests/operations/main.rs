@@ -5,6 +5,7 @@ mod addresses;
 mod certificates;
 mod check;
 mod clocks;
+mod closed_output;
 mod cold_reads;
 mod configuration;
 mod crash;

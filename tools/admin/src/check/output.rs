@@ -1,10 +1,9 @@
 //! The output of `quorate check`: results on standard output, progress on standard error.
 
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 use check::{Event, Problem, Progress, Skipped, Totals};
-use exit::{Code, Exit};
+use exit::{Code, Exit, eprintln, println};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
@@ -99,7 +98,7 @@ impl Output {
         {
             self.last_logged = Some(Instant::now());
             // A failure to print progress does not stop the check.
-            let _ = writeln!(std::io::stderr(), "{text}");
+            eprintln!("{text}");
         }
     }
 
@@ -139,9 +138,7 @@ impl Output {
 }
 
 fn print(line: &str) {
-    // Ignore write errors. If the reader has closed the pipe, as `head` does, the exit code still
-    // gives the result.
-    let _ = writeln!(std::io::stdout(), "{line}");
+    println!("{line}");
 }
 
 /// Replaces control characters, because names and values come from users and are printed to a
