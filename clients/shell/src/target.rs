@@ -1,12 +1,13 @@
 //! Turns the options and the URL into a validated configuration and a TLS policy.
 //!
-//! tokio-postgres parses the URL. It rejects libpq's `sslmode=verify-full`, `sslmode=verify-ca`,
-//! `sslrootcert` and most values of `target_session_attrs`, so those are extracted first.
+//! [`conninfo`] splits the URL into options. tokio-postgres checks and keeps them, except for
+//! `sslmode`, `sslrootcert` and `target_session_attrs`, of whose values it knows only some.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use pg_client::conninfo;
 use pg_client::tls::{self, Verification};
 use tokio_postgres::config::{Config, Host};
 
@@ -222,87 +223,29 @@ pub fn is_token(password: &[u8]) -> bool {
 }
 
 fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>, Wanted), ConnectError> {
-    let mut mode = TlsMode::Unstated;
-    let mut ca_file = None;
-    let mut wanted = Wanted::Any;
-    let mut take = |name: &str, value: &str| -> Result<bool, ConnectError> {
-        match name {
-            "sslmode" => {
-                mode = match value {
-                    "disable" => TlsMode::Disable,
-                    "allow" | "prefer" => TlsMode::Prefer,
-                    "require" => TlsMode::Require,
-                    "verify-ca" => TlsMode::VerifyAuthority,
-                    "verify-full" => TlsMode::VerifyFull,
-                    _ => {
-                        return Err(ConnectError::Options(format!(
-                            "invalid sslmode value: \"{value}\""
-                        )));
-                    }
-                };
-                Ok(true)
-            }
-            "sslrootcert" => {
-                ca_file = Some(PathBuf::from(value));
-                Ok(true)
-            }
-            "target_session_attrs" => {
-                wanted = Wanted::parse(value)?;
-                Ok(true)
-            }
-            _ => Ok(false),
-        }
+    let invalid = |reason: String| ConnectError::Options(format!("connection URL: {reason}"));
+    let mut pairs = conninfo::pairs(url).map_err(|error| invalid(error.to_string()))?;
+    let mode = match pairs.remove("sslmode").as_deref() {
+        None => TlsMode::Unstated,
+        Some("disable") => TlsMode::Disable,
+        Some("allow" | "prefer") => TlsMode::Prefer,
+        Some("require") => TlsMode::Require,
+        Some("verify-ca") => TlsMode::VerifyAuthority,
+        Some("verify-full") => TlsMode::VerifyFull,
+        Some(other) => return Err(invalid(format!("invalid sslmode value: \"{other}\""))),
     };
-    let is_url = url.starts_with("postgresql://") || url.starts_with("postgres://");
-    let rest = if is_url {
-        let (front, query) = url.split_once('?').unwrap_or((url, ""));
-        let mut kept = Vec::new();
-        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            if !take(name, &decode_percent(value))? {
-                kept.push(parameter);
-            }
-        }
-        if kept.is_empty() { front.to_owned() } else { format!("{front}?{}", kept.join("&")) }
-    } else {
-        let mut kept = Vec::new();
-        for setting in url.split_whitespace() {
-            let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
-            if !take(name, value.trim_matches('\''))? {
-                kept.push(setting);
-            }
-        }
-        kept.join(" ")
+    let ca_file = pairs.remove("sslrootcert").map(PathBuf::from);
+    let wanted = match pairs.remove("target_session_attrs") {
+        Some(value) => Wanted::parse(&value)?,
+        None => Wanted::Any,
     };
-    // It is safe to show tokio-postgres's message: it names the invalid part of the URL, but not
-    // the password.
-    let config = Config::from_str(&rest).map_err(|error| {
-        ConnectError::Options(format!("connection URL: {}", with_causes(&error)))
-    })?;
+    let quoted = |(name, value): (&String, &String)| {
+        format!("{name}='{}' ", value.replace('\\', r"\\").replace('\'', r"\'"))
+    };
+    let rest: String = pairs.iter().filter(|(_, value)| !value.is_empty()).map(quoted).collect();
+    // It is safe to show tokio-postgres's message: it names the invalid option, but not its value.
+    let config = Config::from_str(&rest).map_err(|error| invalid(with_causes(&error)))?;
     Ok((config, mode, ca_file, wanted))
-}
-
-fn decode_percent(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut index = 0;
-    while index < bytes.len() {
-        let code = (bytes[index] == b'%')
-            .then(|| text.get(index + 1..index + 3))
-            .flatten()
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match code {
-            Some(byte) => {
-                decoded.push(byte);
-                index += 3;
-            }
-            None => {
-                decoded.push(bytes[index]);
-                index += 1;
-            }
-        }
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
 }
 
 #[cfg(test)]
@@ -343,6 +286,27 @@ mod tests {
         assert_eq!(target.mode, TlsMode::Disable);
         let hosts = target.hosts().expect("listed");
         assert_eq!(hosts, vec![("a".to_owned(), 1), ("b".to_owned(), 2)]);
+    }
+
+    #[test]
+    fn quoted_and_encoded_values_keep_their_spaces() {
+        for url in [
+            r"host = h password='a  b\'\\' sslrootcert='my dir/ca.crt' sslmode = verify-ca",
+            "postgresql://:a%20%20b'%5C@h/?sslrootcert=my%20dir/ca.crt&sslmode=verify-ca",
+        ] {
+            let target = of_url(url).expect(url);
+            assert_eq!(target.config.get_password(), Some(&br"a  b'\"[..]));
+            assert_eq!(target.ca_file, Some(PathBuf::from("my dir/ca.crt")));
+            assert_eq!(target.mode, TlsMode::VerifyAuthority);
+            assert_eq!(target.hosts().expect("listed"), [("h".to_owned(), 5432)]);
+        }
+    }
+
+    #[test]
+    fn url_may_omit_the_port_of_any_host() {
+        let hosts = of_url("postgres://a,[::1]:7,c/d").expect("valid").hosts().expect("listed");
+        let expected = [("a", 5432), ("::1", 7), ("c", 5432)];
+        assert_eq!(hosts, expected.map(|(host, port)| (host.to_owned(), port)));
     }
 
     #[test]

@@ -134,8 +134,7 @@ impl Conninfo {
     }
 
     fn parse_first_hosts(text: &str, most_hosts: usize) -> Parsed<Conninfo> {
-        let url = text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://"));
-        let mut pairs = url.map_or_else(|| keyword_pairs(text), url_pairs)?;
+        let mut pairs = pairs(text)?;
         for (name, harmless) in UNSUPPORTED {
             let value = pairs.remove(*name).filter(|value| !value.is_empty());
             if value.is_some_and(|value| !harmless.contains(&value.as_str())) {
@@ -213,6 +212,13 @@ fn hosts(
         Ok(Host { name: name.unwrap_or_else(|| "localhost".to_owned()), address, port })
     };
     (0..count).map(host).collect()
+}
+
+/// Splits a connection string into its options, without checking their names or values. The parts
+/// of a URL get the names of the keywords, and are empty if the URL omits them.
+pub fn pairs(text: &str) -> Result<HashMap<String, String>, InvalidConninfo> {
+    let url = text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://"));
+    url.map_or_else(|| keyword_pairs(text), url_pairs)
 }
 
 fn insert(pairs: &mut Pairs, name: String, value: String) -> Parsed<()> {
