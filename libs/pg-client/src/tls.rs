@@ -70,7 +70,15 @@ pub async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     verification: Verification,
     ca_file: Option<&Path>,
 ) -> Result<TlsStream<S>, TlsError> {
-    connect(stream, host, configuration(verification, ca_file, |path| std::fs::read(path))?).await
+    connect(stream, host, client_config(verification, ca_file)?).await
+}
+
+/// The configuration with which [`handshake`] verifies a server.
+pub fn client_config(
+    verification: Verification,
+    ca_file: Option<&Path>,
+) -> Result<ClientConfig, TlsError> {
+    configuration(verification, ca_file, |path| std::fs::read(path))
 }
 
 /// Like [`handshake`], for a server that connects on behalf of a client who chose `ca_file`.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use check::{Event, Request};
 use clap::Args;
 use exit::{Code, Exit};
-use hyper::StatusCode;
+use reqwest::StatusCode;
 use types::sqlstate;
 use units::parse_duration;
 

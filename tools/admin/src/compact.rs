@@ -1,7 +1,7 @@
 //! `quorate node compact`: makes a running node free the space of its garbage now.
 
 use exit::{Code, Exit, println};
-use hyper::StatusCode;
+use reqwest::StatusCode;
 
 use crate::api::{COMPACTION_PATH, CompactionOutcome};
 use crate::http_client;

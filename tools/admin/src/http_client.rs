@@ -8,22 +8,17 @@ mod address;
 mod role;
 
 use std::fmt::Display;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use data_directory::Running;
 use exit::{Code, Exit};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::http::request::Builder;
-use hyper::{Request, Response, StatusCode, header};
-use hyper_util::rt::TokioIo;
-use pg_client::tls::{self, SYSTEM_ROOTS, TlsError, Verification};
+use pg_client::tls::{self, SYSTEM_ROOTS, Verification};
+use reqwest::header::{self, HeaderMap};
+use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 pub use self::address::ServerAddress;
 pub use self::role::Role;
@@ -54,7 +49,7 @@ enum Credentials {
 /// A response whose body has not been read yet.
 pub struct Reply {
     url: String,
-    response: Response<Incoming>,
+    response: Response,
 }
 
 impl From<&Running> for Client {
@@ -98,7 +93,7 @@ impl std::fmt::Debug for Client {
 }
 
 pub async fn get(node: impl Into<Client>, path: &str) -> Result<Reply, Exit> {
-    node.into().send(Request::get(path), String::new()).await
+    node.into().send(Method::GET, path, HeaderMap::new(), String::new()).await
 }
 
 /// Sends a command as JSON. Fails if the node refuses the credentials.
@@ -108,19 +103,18 @@ pub async fn post(
     body: &impl Serialize,
 ) -> Result<Reply, Exit> {
     let node: Client = node.into();
-    let mut request = Request::post(path).header(header::CONTENT_TYPE, "application/json");
+    let mut headers = HeaderMap::new();
     match &node.credentials {
         Credentials::None => {}
         Credentials::Token(token) => {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            let value = format!("Bearer {token}").parse::<header::HeaderValue>();
+            headers.insert(header::AUTHORIZATION, value.map_err(|error| node.no_answer(&error))?);
         }
-        Credentials::Role(role) => {
-            for (name, value) in &role.login(node.ca_file.is_some()).await?.headers() {
-                request = request.header(name, value);
-            }
-        }
+        Credentials::Role(role) => headers = role.login(node.ca_file.is_some()).await?.headers(),
     }
-    let reply = node.send(request, serde_json::to_string(body).expect("plain data")).await?;
+    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+    let body = serde_json::to_string(body).expect("plain data");
+    let reply = node.send(Method::POST, path, headers, body).await?;
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&reply.status()) {
         return Err(Exit::failure(reply.text().await?));
     }
@@ -142,66 +136,66 @@ impl Client {
         unreachable_at(self, reason)
     }
 
-    async fn send(&self, request: Builder, body: String) -> Result<Reply, Exit> {
-        let request = request.header(header::HOST, &self.address);
-        let request = request.header(topology::CLIENT_HEADER, "command").body(body);
-        let request = request.map_err(|error| self.no_answer(&error))?;
-        let sent = tokio::time::timeout(TIMEOUT, self.connect_and_send(request)).await;
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: String,
+    ) -> Result<Reply, Exit> {
+        let url = Url::parse(&format!("{self}{path}")).map_err(|error| self.no_answer(&error))?;
+        let has_password = matches!(self.credentials, Credentials::Role(_))
+            && headers.contains_key(header::AUTHORIZATION);
+        let exchange = async {
+            let request = self.connector(&url, has_password).await?.request(method, url);
+            let request = request.headers(headers).header(topology::CLIENT_HEADER, "command");
+            request.body(body).send().await.map_err(|error| self.explain(error))
+        };
+        let sent = tokio::time::timeout(TIMEOUT, exchange).await;
         let response = sent.map_err(|_| self.no_answer(&"timed out"))??;
         Ok(Reply { url: self.to_string(), response })
     }
 
-    async fn connect_and_send(&self, request: Request<String>) -> Result<Response<Incoming>, Exit> {
-        let stream = TcpStream::connect(&self.address).await;
-        let advice = "--data-dir or --server chooses the node";
-        let stream = stream.map_err(|error| self.no_answer(&format_args!("{error}; {advice}")))?;
-        let has_password = matches!(self.credentials, Credentials::Role(_))
-            && request.headers().contains_key(header::AUTHORIZATION);
-        let is_loopback = stream.peer_addr().is_ok_and(|to| to.ip().to_canonical().is_loopback());
-        let response = match &self.ca_file {
-            Some(ca_file) => exchange(self.start_tls(stream, ca_file).await?, request).await,
-            None if has_password && !is_loopback => {
-                let message =
-                    "a password is sent without TLS only to a loopback address; use https://";
-                return Err(Exit::new(Code::Usage, message));
+    async fn connector(&self, url: &Url, has_password: bool) -> Result<reqwest::Client, Exit> {
+        let builder = match &self.ca_file {
+            Some(ca_file) => {
+                let config = tls::client_config(Verification::Full, Some(ca_file));
+                let config = config.map_err(|error| Exit::new(Code::Usage, error.to_string()))?;
+                direct_http::builder(Some(config))
             }
-            None => exchange(stream, request).await,
+            None if has_password => {
+                let host = url.host_str().unwrap_or_default();
+                let addresses = self.loopback_addresses(host).await?;
+                direct_http::builder(None).resolve_to_addrs(host, &addresses)
+            }
+            None => direct_http::builder(None),
         };
-        response.map_err(|error| self.no_answer(&error))
+        builder.build().map_err(|error| self.explain(error))
     }
 
-    async fn start_tls(
-        &self,
-        stream: TcpStream,
-        ca_file: &Path,
-    ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Exit> {
-        let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']);
-        let started = tls::handshake(stream, host, Verification::Full, Some(ca_file)).await;
-        started.map_err(|error| match error {
-            TlsError::Handshake(error) if error.kind() == ErrorKind::InvalidData => {
-                Exit::failure(format!(
-                    "could not verify {self}: {error}. Give the cluster's ca.crt as --ca-file, and the \
-                     node's HTTP port on a name in its certificate; a node with --insecure needs http://"
-                ))
-            }
-            TlsError::Handshake(error) => self.no_answer(&error),
-            TlsError::MissingCaFile | TlsError::InvalidCaFile { .. } | TlsError::InvalidHost(_) => {
-                Exit::new(Code::Usage, error.to_string())
-            }
-        })
+    /// Fails if `host` has none. Their port is 0, for which reqwest takes that of the URL.
+    async fn loopback_addresses(&self, host: &str) -> Result<Vec<SocketAddr>, Exit> {
+        let found = tokio::net::lookup_host(format!("{host}:0")).await;
+        let mut addresses = Vec::from_iter(found.map_err(|error| self.no_answer(&error))?);
+        // A connection to the unspecified address goes to loopback.
+        addresses.retain(|to| to.ip().to_canonical().is_loopback() || to.ip().is_unspecified());
+        let message = "a password is sent without TLS only to a loopback address; use https://";
+        if addresses.is_empty() { Err(Exit::new(Code::Usage, message)) } else { Ok(addresses) }
     }
-}
 
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    request: Request<String>,
-) -> hyper::Result<Response<Incoming>> {
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // A connection error also fails the request or its body, so the task's result is not needed.
-    runtime::spawn(connection);
-    sender.send_request(request).await
+    fn explain(&self, error: reqwest::Error) -> Exit {
+        use direct_http::Error;
+        match Error::from(error) {
+            Error::Connect(reason) => {
+                self.no_answer(&format_args!("{reason}; --data-dir or --server chooses the node"))
+            }
+            Error::Handshake(reason) => Exit::failure(format!(
+                "could not verify {self}: {reason}. Give the cluster's ca.crt as --ca-file, and the \
+                 node's HTTP port on a name in its certificate; a node with --insecure needs http://"
+            )),
+            error @ (Error::Exchange(_) | Error::TooLarge(_)) => self.no_answer(&error),
+        }
+    }
 }
 
 impl Reply {
@@ -210,18 +204,17 @@ impl Reply {
     }
 
     pub async fn text(self) -> Result<String, Exit> {
-        let body = Limited::new(self.response.into_body(), MAXIMUM_BODY_BYTES).collect();
+        let body = direct_http::read_body(self.response, MAXIMUM_BODY_BYTES);
         let body = tokio::time::timeout(TIMEOUT, body).await;
         let body = body.map_err(|_| unreachable_at(&self.url, &"timed out"))?;
-        let bytes = body.map_err(|error| unreachable_at(&self.url, &error))?.to_bytes();
+        let bytes = body.map_err(|error| unreachable_at(&self.url, &error))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// The next piece of a streamed body, without a timeout; `None` at its end.
     pub async fn chunk(&mut self) -> Result<Option<bytes::Bytes>, Exit> {
-        let frame = self.response.frame().await.transpose();
-        let frame = frame.map_err(|error| unreachable_at(&self.url, &error))?;
-        Ok(frame.and_then(|frame| frame.into_data().ok()))
+        let chunk = self.response.chunk().await;
+        chunk.map_err(|error| unreachable_at(&self.url, &direct_http::Error::from(error)))
     }
 }
 
@@ -232,3 +225,6 @@ pub fn no_answer(address: &str, reason: &dyn Display) -> Exit {
 fn unreachable_at(url: &dyn Display, reason: &dyn Display) -> Exit {
     Exit::new(Code::NotReady, format!("could not reach a node at {url}: {reason}"))
 }
+
+#[cfg(test)]
+mod tests;

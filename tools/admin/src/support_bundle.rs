@@ -8,7 +8,9 @@ use std::time::Duration;
 use archive::WallTime;
 use clap::Args;
 use exit::{Code, Exit};
-use hyper::StatusCode;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -22,9 +24,6 @@ use crate::node_options::NodeOptions;
 const SILENCE: Duration = Duration::from_secs(60);
 const MAXIMUM_REPORT_BYTES: usize = 64 << 20;
 const FOLDER: &str = "quorate-support";
-/// Deflate, without a name, a time or an operating system (RFC 1952).
-const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-const COMPRESSION_LEVEL: u8 = 6;
 
 #[derive(Debug, Args)]
 pub struct SupportBundleOptions {
@@ -162,9 +161,7 @@ impl Bundle {
         });
         self.add_file("summary.json", &format!("{summary:#}\n"));
         let plain = self.archive.into_inner().expect("written to memory");
-        let compressed = miniz_oxide::deflate::compress_to_vec(&plain, COMPRESSION_LEVEL);
-        // The format stores the length modulo 2^32.
-        let (checksum, length) = (crc32fast::hash(&plain), plain.len() as u32);
-        [&GZIP_HEADER[..], &compressed, &checksum.to_le_bytes(), &length.to_le_bytes()].concat()
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        encoder.write_all(&plain).and_then(|()| encoder.finish()).expect("written to memory")
     }
 }

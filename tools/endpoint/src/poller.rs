@@ -4,11 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use reqwest::StatusCode;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use topology::Topology;
@@ -30,20 +26,28 @@ enum PollError {
     #[error("no answer within {TIMEOUT:?}")]
     TimedOut,
     #[error(transparent)]
-    Connect(#[from] std::io::Error),
+    Connect(direct_http::Error),
     #[error("{0}; is this the node's --http-addr?")]
-    Http(#[from] hyper::Error),
+    Http(direct_http::Error),
     #[error("GET {} returned {}", topology::PATH, .0)]
     Status(StatusCode),
     #[error("invalid topology document: {0}")]
-    Document(Box<dyn std::error::Error + Send + Sync>),
+    Document(serde_json::Error),
+}
+
+impl From<reqwest::Error> for PollError {
+    fn from(error: reqwest::Error) -> PollError {
+        match error.is_connect() {
+            true => PollError::Connect(error.into()),
+            false => PollError::Http(error.into()),
+        }
+    }
 }
 
 /// A persistent HTTP connection to one node.
 struct NodeClient {
     address: String,
-    sender: Option<SendRequest<String>>,
-    connection: JoinSet<hyper::Result<()>>,
+    client: reqwest::Client,
     acknowledgement: Option<Acknowledgement>,
 }
 
@@ -51,43 +55,27 @@ impl NodeClient {
     fn new(address: &str, acknowledgement: Option<Acknowledgement>) -> NodeClient {
         NodeClient {
             address: address.to_owned(),
-            sender: None,
-            connection: JoinSet::new(),
+            client: direct_http::builder(None).build().expect("the settings are valid"),
             acknowledgement,
         }
     }
 
-    async fn poll(&mut self) -> Result<Topology, PollError> {
+    async fn poll(&self) -> Result<Topology, PollError> {
         tokio::time::timeout(TIMEOUT, self.fetch()).await.unwrap_or(Err(PollError::TimedOut))
     }
 
-    async fn fetch(&mut self) -> Result<Topology, PollError> {
-        let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
-            None => {
-                self.connection = JoinSet::new();
-                let stream = TcpStream::connect(&self.address).await?;
-                let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-                self.connection.spawn(connection);
-                sender
-            }
-        };
-        let mut request = Request::get(topology::PATH)
-            .header(header::HOST, &self.address)
-            .header(topology::CLIENT_HEADER, "endpoint");
+    async fn fetch(&self) -> Result<Topology, PollError> {
+        let url = format!("http://{}{}", self.address, topology::PATH);
+        let mut request = self.client.get(url).header(topology::CLIENT_HEADER, "endpoint");
         if let Some(acknowledgement) = &self.acknowledgement {
             request = request.header(topology::ENDPOINT_HEADER, acknowledgement.header());
         }
-        let request = request.body(String::new()).map_err(std::io::Error::other)?;
-        sender.ready().await?;
-        let response = sender.send_request(request).await?;
+        let response = request.send().await?;
         if response.status() != StatusCode::OK {
             return Err(PollError::Status(response.status()));
         }
-        let body = Limited::new(response.into_body(), MAXIMUM_DOCUMENT_BYTES).collect().await;
-        let body = body.map_err(PollError::Document)?.to_bytes();
-        self.sender = Some(sender);
-        serde_json::from_slice(&body).map_err(|error| PollError::Document(error.into()))
+        let body = direct_http::read_body(response, MAXIMUM_DOCUMENT_BYTES).await;
+        serde_json::from_slice(&body.map_err(PollError::Http)?).map_err(PollError::Document)
     }
 }
 
@@ -208,7 +196,7 @@ async fn poll_once(addresses: impl Iterator<Item = &String>) -> Vec<Polled> {
     futures::future::join_all(addresses.cloned().map(poll)).await
 }
 
-async fn poll_forever(mut client: NodeClient, results: mpsc::Sender<Polled>) {
+async fn poll_forever(client: NodeClient, results: mpsc::Sender<Polled>) {
     loop {
         let result = client.poll().await;
         if results.send((client.address.clone(), result)).await.is_err() {

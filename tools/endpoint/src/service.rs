@@ -81,11 +81,8 @@ impl Endpoint {
 }
 
 fn validate_seeds(seeds: &[String]) -> Result<(), Error> {
-    let is_address = |seed: &&String| {
-        let authority = seed.parse::<hyper::http::uri::Authority>();
-        authority.is_ok_and(|one| !one.host().is_empty() && one.port_u16().is_some())
-            && !seed.contains('@')
-    };
+    let is_address =
+        |seed: &&String| matches!(direct_http::split_address(seed), Some((_, Some(_))));
     match seeds.iter().find(|seed| !is_address(seed)) {
         Some(seed) => Err(Error::InvalidSeed(seed.clone())),
         None if seeds.is_empty() => Err(Error::NoSeeds),

@@ -63,6 +63,16 @@ fn unknown_commands_and_options_get_the_error_of_the_parser() {
 }
 
 #[test]
+fn commands_ignore_the_proxies_of_the_environment() {
+    let server = Server::start(Options::adjudicators(1));
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", proxy.local_addr().expect("bound"));
+    let environment = [("http_proxy", &*url), ("ALL_PROXY", &*url)];
+    let finished = tests::command::run_with(&server.data_directory(), &["status"], &environment);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+}
+
+#[test]
 fn boolean_environment_variables_accept_only_the_usual_spellings() {
     let run = |text| quorate(&["start", "--print-config"], &[("QUORATE_INSECURE", text)]);
     for (texts, value) in [(["1", "Yes", "ON", "true\r"], true), (["0", "no", "False", ""], false)]

@@ -1,7 +1,5 @@
 //! Parses the value of `--server`.
 
-use hyper::http::uri::Authority;
-
 const DEFAULT_PORT: u16 = 8432;
 const EXPECTED: &str =
     "--server expects HOST[:PORT], or http://HOST[:PORT] for a node that runs with --insecure";
@@ -25,14 +23,9 @@ impl ServerAddress {
         if rest.contains('@') {
             return Err("--server takes no role or password; use --user and QUORATE_PASSWORD");
         }
-        let authority: Authority = rest.trim_end_matches('/').parse().map_err(|_| EXPECTED)?;
-        let host = authority.host();
-        let port = match authority.port_u16() {
-            _ if host.is_empty() || host.contains(',') => return Err(EXPECTED),
-            Some(port) => port,
-            None if host == authority.as_str() => DEFAULT_PORT,
-            None => return Err(EXPECTED),
-        };
+        let (host, port) =
+            direct_http::split_address(rest.trim_end_matches('/')).ok_or(EXPECTED)?;
+        let port = port.unwrap_or(DEFAULT_PORT);
         Ok(ServerAddress { address: format!("{host}:{port}"), uses_tls })
     }
 }
