@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 
+use postcard::ser_flavors::ExtendFlavor;
 use serde::ser::{self, Serialize};
 use types::Oid;
 
@@ -20,126 +21,78 @@ pub fn renumbered<T: Serialize + serde::de::DeserializeOwned>(
     descriptor: &T,
     new: &HashMap<Oid, Oid>,
 ) -> T {
-    let mut writer = Writer { out: Vec::new(), new, in_non_oid_field: false, seen: Vec::new() };
-    descriptor.serialize(&mut writer).expect("descriptors always serialize");
-    postcard::from_bytes(&writer.out).expect("written as postcard writes it")
+    let bytes = Writer::write(descriptor, new).out.finalize().expect("written to memory");
+    postcard::from_bytes(&bytes).expect("postcard has written it")
 }
 
 /// Returns every OID that occurs in the descriptor: its own, the OIDs of its parts (such as
 /// indexes), and the OIDs of the objects that it refers to.
 pub fn oids_in(descriptor: &Descriptor) -> BTreeSet<Oid> {
-    let (new, out, seen) = (&HashMap::new(), Vec::with_capacity(2_048), Vec::with_capacity(128));
-    let mut writer = Writer { out, new, in_non_oid_field: false, seen };
-    descriptor.serialize(&mut writer).expect("descriptors always serialize");
-    writer.seen.into_iter().collect()
+    Writer::write(descriptor, &HashMap::new()).seen.into_iter().collect()
 }
 
-/// A serializer that writes the same bytes as `postcard`, except that it replaces OIDs according to
-/// the map `new`.
+/// A serializer that forwards to postcard's, and replaces OIDs according to the map `new`.
 struct Writer<'a> {
-    out: Vec<u8>,
+    out: postcard::Serializer<ExtendFlavor<Vec<u8>>>,
     new: &'a HashMap<Oid, Oid>,
     in_non_oid_field: bool,
     seen: Vec<Oid>,
 }
 
-impl Writer<'_> {
-    /// Writes a variable-length integer: seven bits per byte, least significant first.
-    fn varint(&mut self, mut value: u128) {
-        while value > 0x7F {
-            self.out.push((value & 0x7F) as u8 | 0x80);
-            value >>= 7;
-        }
-        self.out.push(value as u8);
-    }
-
-    /// Writes a signed integer in zigzag encoding, in which small magnitudes take few bytes.
-    fn zigzag(&mut self, value: i128) {
-        self.varint(((value << 1) ^ (value >> 127)) as u128);
-    }
-
-    fn length(&mut self, length: Option<usize>) -> Result<(), Error> {
-        self.varint(length.ok_or(Error::SeqLengthUnknown)? as u128);
-        Ok(())
+impl<'a> Writer<'a> {
+    fn write(descriptor: &impl Serialize, new: &'a HashMap<Oid, Oid>) -> Writer<'a> {
+        let out = postcard::Serializer::from_flavor(ExtendFlavor::new(Vec::with_capacity(2_048)));
+        let mut writer =
+            Writer { out, new, in_non_oid_field: false, seen: Vec::with_capacity(128) };
+        descriptor.serialize(&mut writer).expect("descriptors always serialize");
+        writer
     }
 }
 
 type Error = postcard::SerializerError<Infallible, Infallible>;
 type Done = Result<(), Error>;
+type Name = &'static str;
 
-impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
+/// Forwards values that contain no OID.
+macro_rules! forward_values {
+    ($($method:ident($($argument:ident: $type:ty),*);)*) => {$(
+        fn $method(self, $($argument: $type),*) -> Done {
+            self.out.$method($($argument),*)
+        }
+    )*};
+}
+
+/// Forwards the header of a compound value. Its parts then pass through the `Writer` again.
+macro_rules! forward_headers {
+    ($($method:ident($($argument:ident: $type:ty),*);)*) => {$(
+        fn $method(self, $($argument: $type),*) -> Result<Self, Error> {
+            self.out.$method($($argument),*)?;
+            Ok(self)
+        }
+    )*};
+}
+
+impl ser::Serializer for &mut Writer<'_> {
     type Ok = ();
     type Error = Error;
-    type SerializeSeq = &'a mut Writer<'b>;
-    type SerializeTuple = &'a mut Writer<'b>;
-    type SerializeTupleStruct = &'a mut Writer<'b>;
-    type SerializeTupleVariant = &'a mut Writer<'b>;
-    type SerializeMap = &'a mut Writer<'b>;
-    type SerializeStruct = &'a mut Writer<'b>;
-    type SerializeStructVariant = &'a mut Writer<'b>;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
 
     fn is_human_readable(&self) -> bool {
         false
     }
 
     fn serialize_u32(self, value: u32) -> Done {
-        self.seen.extend((!self.in_non_oid_field).then_some(value));
-        let new = self.new.get(&value).filter(|_| !self.in_non_oid_field);
-        self.varint(new.copied().unwrap_or(value).into());
-        Ok(())
-    }
-
-    fn serialize_bool(self, value: bool) -> Done {
-        self.serialize_u8(value.into())
-    }
-
-    fn serialize_u8(self, value: u8) -> Done {
-        self.out.push(value);
-        Ok(())
-    }
-
-    fn serialize_i8(self, value: i8) -> Done {
-        self.out.extend(value.to_le_bytes());
-        Ok(())
-    }
-
-    fn serialize_u16(self, value: u16) -> Done {
-        self.varint(value.into());
-        Ok(())
-    }
-
-    fn serialize_u64(self, value: u64) -> Done {
-        self.varint(value.into());
-        Ok(())
-    }
-
-    fn serialize_i16(self, value: i16) -> Done {
-        self.zigzag(value.into());
-        Ok(())
-    }
-
-    fn serialize_i32(self, value: i32) -> Done {
-        self.zigzag(value.into());
-        Ok(())
-    }
-
-    fn serialize_i64(self, value: i64) -> Done {
-        self.zigzag(value.into());
-        Ok(())
-    }
-
-    fn serialize_f32(self, value: f32) -> Done {
-        self.out.extend(value.to_le_bytes());
-        Ok(())
-    }
-
-    fn serialize_f64(self, value: f64) -> Done {
-        self.out.extend(value.to_le_bytes());
-        Ok(())
-    }
-
-    fn serialize_char(self, value: char) -> Done {
-        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+        if self.in_non_oid_field {
+            return self.out.serialize_u32(value);
+        }
+        self.seen.push(value);
+        self.out.serialize_u32(self.new.get(&value).copied().unwrap_or(value))
     }
 
     fn serialize_str(self, value: &str) -> Done {
@@ -149,171 +102,91 @@ impl<'a, 'b> ser::Serializer for &'a mut Writer<'b> {
         self.seen.extend(collation);
         let new =
             collation.and_then(|old| functions::collations::stored_name(*self.new.get(&old)?));
-        self.serialize_bytes(new.as_deref().unwrap_or(value).as_bytes())
-    }
-
-    fn serialize_bytes(self, value: &[u8]) -> Done {
-        self.length(Some(value.len()))?;
-        self.out.extend(value);
-        Ok(())
-    }
-
-    fn serialize_none(self) -> Done {
-        self.serialize_u8(0)
+        self.out.serialize_str(new.as_deref().unwrap_or(value))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
-        self.out.push(1);
+        // A unit takes no bytes, so this writes only the tag.
+        self.out.serialize_some(&())?;
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Done {
-        Ok(())
-    }
-
-    fn serialize_unit_struct(self, _: &'static str) -> Done {
-        Ok(())
-    }
-
-    fn serialize_unit_variant(self, _: &'static str, index: u32, _: &'static str) -> Done {
-        self.varint(index.into());
-        Ok(())
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Done {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Done {
         value.serialize(self)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        _: &'static str,
+        name: Name,
         index: u32,
-        _: &'static str,
+        variant: Name,
         value: &T,
     ) -> Done {
-        self.varint(index.into());
+        self.out.serialize_newtype_variant(name, index, variant, &())?;
         value.serialize(self)
     }
 
-    fn serialize_seq(self, length: Option<usize>) -> Result<Self, Error> {
-        self.length(length)?;
-        Ok(self)
+    forward_values! {
+        serialize_bool(value: bool);
+        serialize_u8(value: u8);
+        serialize_u16(value: u16);
+        serialize_u64(value: u64);
+        serialize_i8(value: i8);
+        serialize_i16(value: i16);
+        serialize_i32(value: i32);
+        serialize_i64(value: i64);
+        serialize_f32(value: f32);
+        serialize_f64(value: f64);
+        serialize_char(value: char);
+        serialize_bytes(value: &[u8]);
+        serialize_none();
+        serialize_unit();
+        serialize_unit_struct(name: Name);
+        serialize_unit_variant(name: Name, index: u32, variant: Name);
     }
 
-    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
-        Ok(self)
-    }
-
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
-        Ok(self)
-    }
-
-    fn serialize_tuple_variant(
-        self,
-        _: &'static str,
-        index: u32,
-        _: &'static str,
-        _: usize,
-    ) -> Result<Self, Error> {
-        self.varint(index.into());
-        Ok(self)
-    }
-
-    fn serialize_map(self, length: Option<usize>) -> Result<Self, Error> {
-        self.length(length)?;
-        Ok(self)
-    }
-
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
-        Ok(self)
-    }
-
-    fn serialize_struct_variant(
-        self,
-        _: &'static str,
-        index: u32,
-        _: &'static str,
-        _: usize,
-    ) -> Result<Self, Error> {
-        self.varint(index.into());
-        Ok(self)
+    forward_headers! {
+        serialize_seq(length: Option<usize>);
+        serialize_map(length: Option<usize>);
+        serialize_tuple(length: usize);
+        serialize_tuple_struct(name: Name, length: usize);
+        serialize_tuple_variant(name: Name, index: u32, variant: Name, length: usize);
+        serialize_struct(name: Name, length: usize);
+        serialize_struct_variant(name: Name, index: u32, variant: Name, length: usize);
     }
 }
 
-impl ser::SerializeSeq for &mut Writer<'_> {
-    type Ok = ();
-    type Error = Error;
+/// Implements the traits of compound values whose parts have no names.
+macro_rules! write_parts {
+    ($($trait:ident: $($method:ident),*;)*) => {$(
+        impl ser::$trait for &mut Writer<'_> {
+            type Ok = ();
+            type Error = Error;
 
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        value.serialize(&mut **self)
-    }
+            $(fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
+                value.serialize(&mut **self)
+            })*
 
-    fn end(self) -> Done {
-        Ok(())
-    }
+            fn end(self) -> Done {
+                Ok(())
+            }
+        }
+    )*};
 }
 
-impl ser::SerializeTuple for &mut Writer<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        value.serialize(&mut **self)
-    }
-
-    fn end(self) -> Done {
-        Ok(())
-    }
-}
-
-impl ser::SerializeTupleStruct for &mut Writer<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        value.serialize(&mut **self)
-    }
-
-    fn end(self) -> Done {
-        Ok(())
-    }
-}
-
-impl ser::SerializeTupleVariant for &mut Writer<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        value.serialize(&mut **self)
-    }
-
-    fn end(self) -> Done {
-        Ok(())
-    }
-}
-
-impl ser::SerializeMap for &mut Writer<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
-        key.serialize(&mut **self)
-    }
-
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        value.serialize(&mut **self)
-    }
-
-    fn end(self) -> Done {
-        Ok(())
-    }
+write_parts! {
+    SerializeSeq: serialize_element;
+    SerializeTuple: serialize_element;
+    SerializeTupleStruct: serialize_field;
+    SerializeTupleVariant: serialize_field;
+    SerializeMap: serialize_key, serialize_value;
 }
 
 impl ser::SerializeStruct for &mut Writer<'_> {
     type Ok = ();
     type Error = Error;
 
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
+    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Done {
         self.in_non_oid_field = NON_OID_FIELDS.contains(&name);
         value.serialize(&mut **self)?;
         self.in_non_oid_field = false;
@@ -329,7 +202,7 @@ impl ser::SerializeStructVariant for &mut Writer<'_> {
     type Ok = ();
     type Error = Error;
 
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Done {
+    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Done {
         ser::SerializeStruct::serialize_field(self, name, value)
     }
 
