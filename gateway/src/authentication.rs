@@ -99,6 +99,34 @@ pub fn password_failed(user: &str) -> SqlError {
     fatal(sqlstate::INVALID_PASSWORD, format!("password authentication failed for user \"{user}\""))
 }
 
+/// The server side of SCRAM. It offers channel binding if the certificate's signature allows it.
+///
+/// Clients hash the certificate with the hash function of its signature. pgwire knows that function
+/// only for the algorithms in `BINDABLE`, and takes SHA-256 for any other. Under RSA-PSS with
+/// SHA-384 or under Ed25519, libpq's default `channel_binding=prefer` would then fail every login.
+pub fn scram_server(certificate_pem: &[u8]) -> ScramServerAuth {
+    use x509_parser::oid_registry as oid;
+    const BINDABLE: [oid::Oid<'static>; 7] = [
+        oid::OID_PKCS1_SHA1WITHRSA,
+        oid::OID_PKCS1_SHA256WITHRSA,
+        oid::OID_PKCS1_SHA384WITHRSA,
+        oid::OID_PKCS1_SHA512WITHRSA,
+        oid::OID_SIG_ECDSA_WITH_SHA256,
+        oid::OID_SIG_ECDSA_WITH_SHA384,
+        oid::OID_SIG_ECDSA_WITH_SHA512,
+    ];
+    let blocks = x509_parser::pem::Pem::iter_from_buffer(certificate_pem);
+    let first = blocks.map_while(Result::ok).find(|block| block.label == "CERTIFICATE");
+    let is_bindable = first.is_some_and(|block| {
+        block.parse_x509().is_ok_and(|own| BINDABLE.contains(&own.signature_algorithm.algorithm))
+    });
+    let mut scram = ScramServerAuth::new();
+    if !is_bindable || scram.configure_certificate(certificate_pem).is_err() {
+        tracing::warn!("the certificate's signature algorithm does not support channel binding");
+    }
+    scram
+}
+
 /// Runs the SCRAM exchange. On success, the server's final SASL message is left unsent in `output`.
 pub async fn exchange(
     stream: &mut dyn ByteStream,

@@ -20,7 +20,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::FutureExt;
 use parking_lot::Mutex;
-use pgwire::api::auth::sasl::scram::ScramServerAuth;
 use runtime::clock::machine_time;
 use session::{
     CancelRegistry, ClientConnection, Directory, Route, Served, SessionHandle, SessionStart,
@@ -205,10 +204,7 @@ impl Gateway {
 }
 
 fn tls_context(identity: &TlsIdentity) -> TlsContext {
-    let mut scram = ScramServerAuth::new();
-    if let Err(error) = scram.configure_certificate(&identity.certificate_pem) {
-        tracing::warn!(%error, "the certificate does not support channel binding");
-    }
+    let scram = crate::authentication::scram_server(&identity.certificate_pem);
     TlsContext { acceptor: identity.server.clone(), scram }
 }
 

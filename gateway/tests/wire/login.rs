@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 
 use gateway::HbaRules;
 use postgres_protocol::authentication::sasl::ChannelBinding;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use sha2::{Digest, Sha384};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -207,6 +209,35 @@ async fn channel_binding_works_before_and_after_certificate_reload() {
         let (identity, certificate) = identity();
         server.gateway.reload(&identity, HbaRules::default());
         server.certificate = certificate;
+    }
+}
+
+/// Like libpq, the client hashes the certificate with SHA-384, and by default binds the channel if
+/// the server offers that. The files are from openssl, because rcgen cannot sign with RSA-PSS.
+#[tokio::test]
+async fn login_succeeds_under_certificates_that_are_signed_with_sha_384() {
+    use tokio_postgres::config::ChannelBinding::{Prefer, Require};
+
+    let key =
+        PrivateKeyDer::from_pem_slice(include_bytes!("certificates/server.key")).expect("a key");
+    let authority = CertificateDer::from_pem_slice(include_bytes!("certificates/ca.crt"));
+    let authority = authority.expect("a certificate");
+    for (pem, binds) in [
+        (&include_bytes!("certificates/rsa-sha384.crt")[..], true),
+        (&include_bytes!("certificates/rsa-pss-sha384.crt")[..], false),
+    ] {
+        let mut server = serve(|config| config.tls = Some(identity_of(pem.to_vec(), &key)));
+        server.certificate = authority.clone();
+        let certificate = CertificateDer::from_pem_slice(pem).expect("a certificate");
+        let end_point = Sha384::digest(&certificate).to_vec();
+        let tls = Tls { config: Arc::new(client_config(&server, None)), end_point };
+        for (binding, succeeds) in [(Prefer, true), (Require, binds)] {
+            let mut config = tokio_postgres::Config::new();
+            config.user("ann").password("pencil").dbname("shop").channel_binding(binding);
+            let stream = TcpStream::connect(server.address).await.expect("connected");
+            let error = config.connect_raw(stream, tls.clone()).await.err();
+            assert_eq!(error.is_none(), succeeds, "{binding:?}, {binds}: {error:?}");
+        }
     }
 }
 

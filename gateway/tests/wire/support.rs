@@ -10,6 +10,7 @@ use gateway::{ClientListener, Gateway, GatewayConfig, TlsIdentity};
 use pgwire::api::auth::sasl::scram::{ScramSecret, gen_salted_password};
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use protocol::journal::BoxFuture;
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use session::{
     ByteStream, CancelRegistry, ClientConnection, DatabaseAccess, Directory, QueryProcessor,
@@ -194,6 +195,11 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
     let generated = parameters.self_signed(&key).expect("certificate");
     let certificate = generated.der().clone();
     let key = PrivateKeyDer::try_from(key.serialize_der()).expect("key");
+    (identity_of(generated.pem().into_bytes(), &key), certificate)
+}
+
+pub fn identity_of(certificate_pem: Vec<u8>, key: &PrivateKeyDer<'static>) -> TlsIdentity {
+    let certificate = CertificateDer::from_pem_slice(&certificate_pem).expect("a certificate");
     let server = tls_acceptor::Acceptor::new(|provider| {
         let mut server = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
@@ -202,8 +208,7 @@ pub fn identity() -> (TlsIdentity, CertificateDer<'static>) {
         server.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok::<_, rustls::Error>(server)
     });
-    let certificate_pem = generated.pem().into_bytes();
-    (TlsIdentity { server: server.expect("a fitting key"), certificate_pem }, certificate)
+    TlsIdentity { server: server.expect("a fitting key"), certificate_pem }
 }
 
 /// Starts a gateway that requires TLS. It recognizes only four settings in the startup message.
