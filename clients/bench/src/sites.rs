@@ -259,7 +259,7 @@ async fn sql_nodes(client: &Client) -> Result<Vec<SqlNode>, BenchError> {
     nodes.map_err(while_doing("reading sys.topology"))
 }
 
-/// Returns no rows if the server lacks the view or a column, as PostgreSQL and earlier releases do.
+/// Returns no rows if the server lacks the view or a column, as PostgreSQL does.
 pub(crate) async fn read_sys_view(
     client: &Client,
     query: &str,

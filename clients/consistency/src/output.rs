@@ -14,7 +14,7 @@ use crate::verdict::{Checked, CheckedWorkload, Verdict, judge};
 use crate::workload::Workload;
 use crate::{edn, name};
 
-/// Prints a line of progress. A closed terminal must not prevent the cleanup, so errors are ignored.
+/// Prints a line of progress.
 pub fn note(line: &str) {
     eprintln!("{line}");
 }

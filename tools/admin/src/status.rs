@@ -149,7 +149,6 @@ fn show(document: &StatusDocument, json: bool) {
     let version = &document.cluster_version;
     println!("               cluster version {}", version.active);
     let installed = &document.installed;
-    // Nodes of earlier releases do not report it.
     if !installed.path.is_empty() {
         let version = installed.version.as_deref().unwrap_or("nothing usable");
         let restart = if installed.restart_needed { ", another build: restart needed" } else { "" };
@@ -192,7 +191,6 @@ fn show(document: &StatusDocument, json: bool) {
     );
     println!("scrub          {}", document.scrub);
     let (disk, redundancy) = (&document.disk, &document.redundancy);
-    // Nodes of earlier releases report neither disk usage nor redundancy, so those fields are zero.
     if disk.size_bytes > 0 {
         let (free, size) = (disk.free_bytes >> 20, disk.size_bytes >> 20);
         println!("disk           {}, {free} of {size} MiB free", disk.health.name());

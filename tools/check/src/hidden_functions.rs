@@ -1,8 +1,8 @@
 //! Lists the stored definitions that call a built-in function although the database has its own
 //! function of that name.
 //!
-//! Up to release 0.3.0, a built-in function that PostgreSQL 16 lacks took precedence over the
-//! user's. A stored definition keeps the function that it was bound to.
+//! A stored definition keeps the function that it was bound to, although the user's function would
+//! take precedence if it were defined again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

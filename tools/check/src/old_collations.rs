@@ -1,5 +1,5 @@
-//! Lists the partition keys and stored generated columns that still ignore collations as release
-//! 0.4.0 did. Such indexes are in `sys.stale_indexes`.
+//! Lists the partition keys and stored generated columns that ignore collations in functions and
+//! records. Such indexes are in `sys.stale_indexes`.
 
 use catalog::bound::{self, Site};
 use catalog::{Generated, quote_identifier};

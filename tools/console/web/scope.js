@@ -111,10 +111,9 @@ function offer(select, options) {
  * @param {string} noun
  */
 function gaps(members, nodes, noun) {
-  const missing = members.map(({ number, entry, isUp }) => {
+  const missing = members.map(({ number, entry }) => {
     const row = nodes.find((node) => Number(node.node_id) === entry.node_id);
-    const hint = !row && isUp ? "Before cluster version 5, only a node's own console shows them." : null;
-    return row?.reachable !== "t" && messageBox({ message: `Node ${number} did not report its ${noun}s.`, hint }, "warning");
+    return row?.reachable !== "t" && messageBox({ message: `Node ${number} did not report its ${noun}s.` }, "warning");
   });
   const dropped = nodes.reduce((sum, node) => sum + Number(node[`${noun}s_dropped`]), 0);
   const only = nodes[0]?.limited_to;

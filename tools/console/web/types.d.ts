@@ -68,7 +68,6 @@ export interface NodeEntry {
   version: string;
   leads: number[];
   share: string;
-  /** Nodes of earlier releases send none of these three. */
   slots?: number;
   slots_to_copy?: number;
   slots_to_drop?: number;
@@ -113,21 +112,17 @@ export interface Status {
   sessions: number;
   processors: { pid: number; version: string; state: string; sessions: number; age_seconds: number }[];
   storage: { condition: string; size_bytes: number };
-  /** Nodes of earlier releases send none. */
   disk?: { health: string; free_bytes: number; size_bytes: number };
   backup: Backup;
   fault_tolerance: {
     max_node_failures_without_losing_availability: number;
     max_node_failures_without_losing_data: number;
   };
-  /** Nodes of earlier releases send neither. */
   placement?: "auto" | "manual";
   is_rebalancing?: boolean;
   nodes: NodeEntry[];
   journals: Journal[];
-  /** Nodes of earlier releases send none. */
   protection_warnings?: { protection: string; message: string }[];
-  /** Nodes of earlier releases send none. */
   lost_commits_on?: number[];
   messages: string[];
 }

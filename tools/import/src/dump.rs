@@ -56,7 +56,7 @@ pub struct Schema {
 
 impl Schema {
     /// Whether the statement only grants privileges on a member of an extension, or MAINTAIN. The
-    /// target's built-in extensions have other members; MAINTAIN needs cluster version 4.
+    /// target's built-in extensions have other members.
     pub fn is_dispensable(&self, statement: &Statement) -> bool {
         let Statement { object, sql } = statement;
         let name = match (object.split_once('('), object.rsplit_once(") in ")) {

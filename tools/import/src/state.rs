@@ -51,7 +51,7 @@ pub enum Stage {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct State {
-    /// 0 if an earlier release has begun the import, until it is [upgraded](State::upgrade).
+    /// 0 for a stored state without this field, until it is [upgraded](State::upgrade).
     #[serde(default)]
     pub version: u32,
     /// A random id, which the source has too.
