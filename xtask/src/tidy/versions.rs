@@ -9,8 +9,6 @@ const NUMBERED: &str = "ClusterVersion::V";
 /// The paths of code that handles version numbers as such.
 const ALLOWED: &[&str] = &[
     "libs/protocol/src/version.rs",
-    // Maps the formats of data directories to versions.
-    "cluster/membership/src/member/identity.rs",
     // Models and simulations choose the version at which they start.
     "cluster/replication/src/model/",
     "tests/",
@@ -46,8 +44,8 @@ mod tests {
 
     #[test]
     fn tidy_reports_numbered_cluster_versions_in_product_code_only() {
-        let text = "a >= ClusterVersion::V3;\nClusterVersion::LATEST; // ClusterVersion::V2\n\
-                    mod tests {\nClusterVersion::V2;\n";
+        let text = "a >= ClusterVersion::V7;\nClusterVersion::LATEST; // ClusterVersion::V6\n\
+                    mod tests {\nClusterVersion::V6;\n";
         assert_eq!(found("storage/src/storage.rs", text), [1]);
         assert!(found("libs/protocol/src/version.rs", text).is_empty());
         assert!(found("storage/tests/storage/model.rs", text).is_empty());
