@@ -33,8 +33,7 @@ pub(crate) use self::early::{EarlyWrites, revert_delta_results};
 use crate::buffer::segment::{Change, Commit, Entry, Segment, Version};
 use crate::engine::{EngineError, KvEngine, SHARED_VALUE_BYTES, Space, WriteBatch};
 use crate::layout::{
-    GarbageKind, LATEST_HEADER_BYTES, encode_garbage, history_key, kind_of, latest_header,
-    split_latest, timed_key,
+    GarbageKind, LATEST_HEADER_BYTES, encode_garbage, latest_header, split_latest, timed_key,
 };
 use crate::range_deletions::{DeletionSet, RangeDeletion};
 use crate::repair::{Mutation, deltas};
@@ -104,8 +103,6 @@ fn stop_reading() -> EngineError {
 /// Converts consecutive commits of a segment into one [`WriteBatch`].
 pub struct SliceMerge<'a> {
     engine: &'a dyn KvEngine,
-    /// Whether superseded versions go to `Undo` instead of `History`.
-    uses_undo: bool,
     deletions: Option<&'a DeletionSet>,
     segment: &'a Segment,
     commits: &'a [Commit],
@@ -125,7 +122,7 @@ pub struct SliceMerge<'a> {
 impl<'a> SliceMerge<'a> {
     /// For the commits of `segment` with these indexes: at least one, and all of their timestamps.
     pub fn new(
-        (engine, uses_undo): (&'a dyn KvEngine, bool),
+        engine: &'a dyn KvEngine,
         deletions: Option<&'a DeletionSet>,
         (segment, commits): (&'a Segment, Range<usize>),
         early: EarlyWrites<'a>,
@@ -136,7 +133,6 @@ impl<'a> SliceMerge<'a> {
         let added = segment.deletions.iter().filter(|deletion| times.contains(&deletion.tau));
         SliceMerge {
             engine,
-            uses_undo,
             deletions,
             segment,
             commits,
@@ -219,14 +215,9 @@ impl<'a> SliceMerge<'a> {
         self.superseded_bytes >= BATCH_BYTES.get() && self.times.start() < self.times.end()
     }
 
-    /// Whether parts of this commit are [written before its atomic batch](early). That needs undo
-    /// records, which no read finds until the batch is written. A read would find a version in
-    /// `History` at once, by its key.
+    /// Whether parts of this commit are [written before its atomic batch](early).
     fn writes_early(&self) -> bool {
-        self.uses_undo
-            && self.superseded_bytes >= BATCH_BYTES.get()
-            && !self.is_too_large()
-            && !self.is_range
+        self.superseded_bytes >= BATCH_BYTES.get() && !self.is_too_large() && !self.is_range
     }
 
     /// Applies `versions`, which are newest first, to the key's `stored` version. The superseded versions
@@ -272,7 +263,6 @@ impl<'a> SliceMerge<'a> {
         // If a crash loses the batch, a row that was written before it must be restored from its undo
         // record at `tau`. That record is certain to hold the stored row only if all changes are deltas.
         let is_early = self.writes_early()
-            && self.early.accepts_delta_results
             && versions.iter().all(|version| matches!(version.change, Change::Deltas(_)));
         // A large old version leaves the memory before the new one is copied.
         self.early.write_if_full()?;
@@ -391,12 +381,6 @@ impl<'a> SliceMerge<'a> {
     ) -> Result<Option<Jumps>, EngineError> {
         let (value, is_new) = (old.value.as_deref(), old.is_new);
         self.superseded_bytes += key.len() + LATEST_HEADER_BYTES + value.map_or(0, <[u8]>::len);
-        if !self.uses_undo {
-            let parts = [&[kind_of(value)], value.unwrap_or_default()];
-            self.batch.put(Space::History, &history_key(key, old.tau), &parts);
-            self.queue(at, GarbageKind::Version, key, old.tau);
-            return Ok(None);
-        }
         let old = Superseded { key, tau: old.tau, value, jumps: old.jumps };
         // Jumps cost a look-up, which bulk changes avoid for the rows that have no chain yet.
         let is_bulk = self.version_count >= BULK_WRITES.get() * self.commits.len();

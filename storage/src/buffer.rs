@@ -73,8 +73,6 @@ pub(crate) struct Sealed {
     pub segment: SharedSegment,
     /// Storage's progress when it was sealed.
     pub applied: Arc<Applied>,
-    /// Whether the [heads](crate::heads) were recorded by then.
-    pub has_heads: bool,
 }
 
 #[derive(Default)]
@@ -261,7 +259,7 @@ impl Buffer {
 
     /// Seals the open segment, unless a sealed one is left. Returns whether it did. The caller must hold
     /// storage's applier lock, under which it has read `applied`.
-    pub fn seal(&self, applied: &Applied, has_heads: bool) -> bool {
+    pub fn seal(&self, applied: &Applied) -> bool {
         let mut segments = self.segments.write();
         if segments.sealed.is_some() {
             return false;
@@ -269,7 +267,7 @@ impl Buffer {
         let last = segments.open.read().commits().last().map(|commit| commit.tau);
         assert!(last <= Some(applied.watermark), "a segment is sealed between two commits");
         let (segment, applied) = (std::mem::take(&mut segments.open), Arc::new(applied.clone()));
-        segments.sealed = Some(Sealed { segment, applied, has_heads });
+        segments.sealed = Some(Sealed { segment, applied });
         self.sealed_bytes.store(self.open_bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         self.open_versions.store(0, Ordering::Relaxed);
         self.passes.store(0, Ordering::Relaxed);

@@ -121,7 +121,7 @@ impl Storage {
     }
 
     /// Like [`Storage::copy_out_share`], for those of `wanted` that are here. The copy records which
-    /// they are, so the receiver must run cluster version 3.
+    /// they are.
     pub fn copy_out_slots(&self, wanted: SlotSet) -> CopyOut {
         CopyOut { sends_slots: true, ..self.begin_copy(wanted) }
     }

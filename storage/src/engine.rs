@@ -8,7 +8,7 @@
 pub mod conformance;
 pub mod corruption;
 pub mod disk;
-pub mod long_keys;
+mod long_keys;
 pub mod memory;
 pub mod overlay;
 pub mod paged;
@@ -31,7 +31,7 @@ pub enum Space {
     Meta = 1,
     /// The newest version of each key.
     Latest = 2,
-    /// Superseded versions, ordered by row. Only cluster versions 1 and 2 add any.
+    /// Superseded versions, ordered by row. They are read and removed, but never added.
     History = 3,
     /// The garbage collection queue, ordered by timestamp.
     Garbage = 4,
@@ -484,15 +484,11 @@ pub trait KvEngine: Send + Sync + 'static {
         0
     }
 
-    /// Starts to store the pairs in pages, if the engine can. This needs cluster version 3, and
-    /// cannot be undone. `compact` converts the existing pairs.
+    /// Starts to store the pairs in pages, if the engine can. This cannot be undone.
+    /// `compact` converts the existing pairs.
     fn enable_pages(&self) -> Result<(), EngineError> {
         Ok(())
     }
-
-    /// Lets checkpoints store the pages of `Outcomes` in a smaller layout, until the engine is closed.
-    /// This needs cluster version 5.
-    fn enable_columns(&self) {}
 
     /// Whether [`KvEngine::enable_pages`] has taken effect.
     fn has_pages(&self) -> bool {

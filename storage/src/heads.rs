@@ -1,9 +1,9 @@
 //! The last applied commit of each journal.
 //!
 //! A node that follows a journal by stream has no log that shows what it has applied, and the applied
-//! positions do not show a partly applied entry. Recovery after a lost majority needs to know. So from
-//! the first streamed entry on, storage writes this record with every batch of transactions.
-//! From cluster version 5 on, every node does, and its journals check their commits against the record.
+//! positions do not show a partly applied entry. Recovery after a lost majority needs to know, and
+//! a starting journal checks its commits against this record. Storage writes it with every batch of
+//! transactions.
 
 use std::collections::BTreeMap;
 

@@ -4,25 +4,25 @@
 //! | --- | --- | --- |
 //! | `Meta` | `applied` | format, watermark, last change of the catalog, position of each journal |
 //! | `Meta` | `horizon` | timestamp below which versions may be missing |
-//! | `Meta` | `table horizons` | the [horizon](crate::table_horizons) of most user tables (8), then id (4) and horizon (8) of each other one; only from cluster version 6 on |
-//! | `Meta` | `garbage` | a count of garbage that only earlier releases use |
+//! | `Meta` | `table horizons` | the [horizon](crate::table_horizons) of most user tables (8), then id (4) and horizon (8) of each other one |
+//! | `Meta` | `garbage` | not used |
 //! | `Meta` | `loaded` | in a restored cluster or clone, the timestamp it began at |
 //! | `Meta` | `base` | in a clone, the name of its base (the archived data from which it reads unchanged rows) |
 //! | `Meta` | `range deletion`, timestamp (8), prefix | a range tombstone, with a flag (1): whether the range was written after the deletion |
 //! | `Meta` | `snapshot position` | how much of a snapshot from another node is stored |
-//! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped; only from cluster version 3 on |
-//! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal; from cluster version 5 on, or after a journal stream |
+//! | `Meta` | `slots` | the [slots](crate::slots) that are held, gained and dropped |
+//! | `Meta` | `heads` | the [last applied commit](crate::heads) of each journal |
 //! | `Meta` | `undo` | empty; present once superseded versions are stored in `Undo` |
-//! | `Meta` | `early deltas` | the timestamp of a commit whose deltas are applied in part; only from cluster version 5 on |
+//! | `Meta` | `early deltas` | the timestamp of a commit whose deltas are applied in part |
 //! | `Latest` | the key | `tau_commit` (8 bytes), kind (1), value |
-//! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value |
+//! | `History` | escaped key, inverted `tau_commit` (8) | kind (1), value; never added |
 //! | `Undo` | timestamp of the superseding commit (8), the key | flags (1), `tau_commit` (8), [jumps](crate::undo) (0 or 24), value |
 //! | `Garbage` | timestamp (8), number (4) | the versions to remove once the horizon reaches that timestamp |
 //! | `Outcomes` | outcome table's prefix, transaction id (16) | `tau_commit` (8) |
 //! | `OutcomeTimes` | timestamp (8), number (4) | the ids of transactions that committed at or before that timestamp, except [timed](crate::outcomes) ones |
 //! | `Aside` | 255, as in `History` | the [deltas](crate::repair::deltas) of a lost row: column (2) and amount (8) of each |
 //!
-//! From cluster version 3 on, the engine packs these pairs into [pages](crate::engine::paged).
+//! The engine packs these pairs into [pages](crate::engine::paged).
 //!
 //! All integers are big endian. Keys are arbitrary bytes and one may be a prefix of another, so
 //! `History` escapes them: a zero byte is written as `00 FF`, and `00 00` terminates the key. This
@@ -62,7 +62,7 @@ fn corrupt(what: &str) -> EngineError {
     EngineError::Corrupt(what.to_owned())
 }
 
-pub fn kind_of(value: Option<&[u8]>) -> u8 {
+fn kind_of(value: Option<&[u8]>) -> u8 {
     if value.is_some() { KIND_VALUE } else { KIND_TOMBSTONE }
 }
 
@@ -208,7 +208,6 @@ pub enum GarbageKind {
     Tombstone = 1,
     /// A row of the lock log, which records the locks that committed transactions held. Only
     /// snapshots before `tau` need the row, so it can be removed once the horizon reaches `tau`.
-    /// This kind requires cluster version 2.
     Expiring = 2,
 }
 

@@ -27,8 +27,7 @@
 //!    is removed. The tables that a stalled slot does not need have later horizons; see `table_horizons.rs`.
 //! 5. A scan is unaffected by concurrent applies. While it waits for its caller, it keeps only its
 //!    position and a pin of its timestamp.
-//! 6. Before cluster version 3, the engine stores each pair as a row of its own, and superseded
-//!    versions are in `History`. See [`Storage::follow_version`].
+//! 6. Superseded versions may also be in `History`, which is read and collected, but gets no more.
 //!
 //! # A worked example, with a crash
 //!
@@ -93,7 +92,7 @@ mod watches;
 pub use crate::config::StorageOptions;
 pub use crate::engine::corruption::recorded_corruption;
 pub use crate::engine::disk::{
-    DiskEngine, DiskOptions, MisplacedBlocks, is_damage, rebuild_table_files,
+    DiskEngine, DiskOptions, MisplacedBlocks, UnreadLog, is_damage, rebuild_table_files,
 };
 pub use crate::engine::memory::MemoryEngine;
 pub use crate::engine::paged::read_counts::take_page_reads;

@@ -1,8 +1,7 @@
 //! Stores the commit timestamp of each transaction under its id, and removes it after the retention.
 //!
 //! Most ids begin with their time, so `Outcomes` is nearly in the order of expiry, and a *sweep* removes
-//! its front. Only the other ids are also listed in the queue `OutcomeTimes`; before cluster version 5, all
-//! are. So replicas have the same pairs in `Outcomes`, whenever each learns of that version.
+//! its front. The other ids are also listed in the queue `OutcomeTimes`, which may list any id.
 //!
 //! # Rules
 //!
@@ -14,9 +13,9 @@
 //! The position of the sweep is not stored. After a crash it begins again at the first remaining id.
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::key::{OUTCOME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::threshold::Threshold;
-use protocol::{ActiveVersion, Feature, Timestamp};
 
 use crate::buffer::segment::Commit;
 use crate::collect::{Queue, collect_outcomes};
@@ -44,21 +43,12 @@ fn sweep_end(until: Timestamp) -> Bytes {
         .into()
 }
 
-/// Adds the outcomes of `commits`, whose timestamps ascend, to a batch for `engine`.
-pub fn store(
-    engine: &dyn KvEngine,
-    version: Option<&ActiveVersion>,
-    commits: &[Commit],
-    batch: &mut WriteBatch,
-) {
-    let is_compact = version.is_some_and(|version| version.has(Feature::CompactOutcomes));
-    if is_compact {
-        engine.enable_columns();
-    }
+/// Adds the outcomes of `commits`, whose timestamps ascend, to `batch`.
+pub fn store(commits: &[Commit], batch: &mut WriteBatch) {
     for Commit { id, tau, .. } in commits {
         batch.put(Space::Outcomes, &outcome_key(*id), &[&encode_timestamp(*tau)]);
     }
-    let queued = Vec::from_iter(commits.iter().filter(|commit| !(is_compact && is_timed(commit))));
+    let queued = Vec::from_iter(commits.iter().filter(|commit| !is_timed(commit)));
     for (commits, number) in queued.chunks(OUTCOMES_PER_RECORD.get()).zip(0..) {
         let ids = Vec::from_iter(commits.iter().map(|commit| &commit.id.0.as_bytes()[..]));
         batch.put(Space::OutcomeTimes, &timed_key(commits[commits.len() - 1].tau, number), &ids);

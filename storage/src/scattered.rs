@@ -36,17 +36,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use protocol::paging::{Page, PagedCursor};
+use protocol::paging::PagedCursor;
 use protocol::pushdown::{Columns, EvaluatedPage, Pushdown, RangeReads, RangeRows};
 use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
     ChangeWatch, Changed, ColumnTest, Direction, ExpectedReads, ReadError, ReadStorage, ScanCursor,
-    ScanRequest, SnapshotPin, SomeValues, compare_values, read_ahead_by_sample,
+    ScanRequest, SnapshotPin, SomeValues, read_ahead_by_sample,
 };
-use protocol::storage_shard::StorageShard;
 use protocol::threshold::Threshold;
-use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::attached::AttachedRows;
@@ -66,44 +65,29 @@ pub const LATE: &str = "the replica did not answer in time";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ReplicaRequest {
     Keys(Vec<Bytes>),
-    /// Requests the first `rows` rows in the key range that belong to the storage shard `share`, a
-    /// range of hash slots. Rows of system tables are treated as belonging to the first hash slot.
-    Range {
-        start: Bytes,
-        end: Bytes,
-        direction: Direction,
-        share: StorageShard,
-        rows: u32,
-    },
-    /// Like `Range`, but the replica filters the rows: it omits most, though not necessarily all,
-    /// of the rows that fail one of `tests`. This request exists since cluster version 2.
-    Filtered {
-        range: Range,
-        tests: Vec<ColumnTest>,
-    },
-    /// Like `Filtered`, for any set of slots. The replica may stop before it has found a row. This
-    /// request exists since cluster version 3.
+    /// These two keep the numbers of the later variants. No node sends them.
+    Unused1,
+    Unused2,
+    /// Requests the first rows of a key range that belong to some slots. Rows of system tables
+    /// count as those of the first slot. The replica omits most of the rows that fail one of the
+    /// tests, and may stop before it has found a row.
     Scan(SlotScan),
-    /// Asks which of `keys` changed after `before`. This request exists since cluster version 3.
+    /// Asks which of `keys` changed after `before`.
     Changes {
         keys: Vec<Bytes>,
         before: Timestamp,
     },
-    /// Like `Scan`, but the replica runs a program on the rows if it can. This request exists since
-    /// cluster version 3.
+    /// Like `Scan`, but the replica runs a program on the rows if it can.
     Evaluate(SlotScan, Pushdown),
-    /// Requests the rows that some slots have in short ranges. This request exists since cluster
-    /// version 3.
+    /// Requests the rows that some slots have in short ranges.
     Ranges(RangeReads, SlotSet),
-    /// Says that nothing has committed after `since` and up to the timestamp of `request`. This
-    /// request exists since cluster version 4.
+    /// Says that nothing has committed after `since` and up to the timestamp of `request`.
     Unchanged {
         since: Timestamp,
         request: Box<ReplicaRequest>,
     },
     /// Says that the reader decodes only `columns` of the rows that `request` finds, or that its index
-    /// entries point to. The reader holds the slots `local` itself. This request exists since cluster
-    /// version 4.
+    /// entries point to. The reader holds the slots `local` itself.
     ForColumns {
         columns: Columns,
         local: SlotSet,
@@ -151,24 +135,13 @@ impl ReplicaRequest {
             | ReplicaRequest::WrittenAfter { keys, .. } => {
                 keys.iter().filter_map(|key| slot_of(key)).collect()
             }
-            ReplicaRequest::Range { share, .. } => (*share).into(),
-            ReplicaRequest::Filtered { range, .. } => range.share.into(),
+            ReplicaRequest::Unused1 | ReplicaRequest::Unused2 => SlotSet::NONE,
             ReplicaRequest::Scan(scan) | ReplicaRequest::Evaluate(scan, _) => scan.slots,
             ReplicaRequest::Ranges(_, slots) => *slots,
             ReplicaRequest::Unchanged { request, .. }
             | ReplicaRequest::ForColumns { request, .. } => request.slots(),
         }
     }
-}
-
-/// The fields of [`ReplicaRequest::Range`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Range {
-    start: Bytes,
-    end: Bytes,
-    direction: Direction,
-    share: StorageShard,
-    rows: u32,
 }
 
 /// The fields of [`ReplicaRequest::Scan`].
@@ -182,14 +155,15 @@ pub struct SlotScan {
     tests: Vec<ColumnTest>,
 }
 
-/// A replica's response. All but the first two exist since cluster version 3.
+/// A replica's response.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ReplicaResponse {
     /// The values of the requested keys, in order. If they do not all fit into one response, only
     /// the first ones are returned, but always at least one.
     Values(Vec<Option<Bytes>>),
-    Page(Page),
-    /// The rows that a [`ReplicaRequest::Scan`] has found, encoded as in a [`Page`].
+    /// Keeps the numbers of the later variants. No node sends it.
+    Unused,
+    /// The rows that a [`ReplicaRequest::Scan`] has found, encoded as in a `Page`.
     Scanned {
         rows: Bytes,
         /// The last key examined; `None` if the scan has reached the end of its range.
@@ -204,10 +178,9 @@ pub enum ReplicaResponse {
         since: Timestamp,
     },
     Evaluated(EvaluatedPage),
-    /// The rows of the first requested ranges, encoded as in a [`Page`]; `None` for a long range.
+    /// The rows of the first requested ranges, encoded as in a `Page`; `None` for a long range.
     Ranges(Vec<Option<Bytes>>),
-    /// A response with index entries, and the keys and values of some of their rows. It exists since
-    /// cluster version 4.
+    /// A response with index entries, and the keys and values of some of their rows.
     WithRows {
         response: Box<ReplicaResponse>,
         rows: Vec<(Bytes, Bytes)>,
@@ -226,9 +199,6 @@ pub trait Replicas: Send + Sync {
     fn watermark_of(&self, _node: u32) -> Option<Timestamp> {
         None
     }
-
-    /// The cluster version, which says which requests all replicas understand.
-    fn version(&self) -> ClusterVersion;
 
     /// Sends the requests in parallel, and blocks for a bounded time until each has a result. The
     /// results are in request order.
@@ -269,8 +239,7 @@ impl Scattered {
     fn with_last_commit(&self, tau: Timestamp, request: ReplicaRequest) -> ReplicaRequest {
         // `changed_at` covers the commits up to a watermark that was read before it.
         let (watermark, since) = (self.here.watermark(), self.here.changed_at());
-        let is_possible = self.replicas.version().has(Feature::LastCommitReads)
-            && !matches!(request, ReplicaRequest::Changes { .. });
+        let is_possible = !matches!(request, ReplicaRequest::Changes { .. });
         match is_possible && since < tau && tau <= watermark {
             true => ReplicaRequest::Unchanged { since, request: Box::new(request) },
             false => request,
@@ -285,7 +254,6 @@ impl Scattered {
         requests: Vec<(u32, ReplicaRequest)>,
         columns: Option<&Columns>,
     ) -> Result<Vec<Result<ReplicaResponse, ReadError>>, ReadError> {
-        let columns = columns.filter(|_| self.replicas.version().has(Feature::ColumnReads));
         let for_columns = |request| match columns {
             Some(columns) => ReplicaRequest::ForColumns {
                 columns: columns.clone(),
@@ -303,7 +271,7 @@ impl Scattered {
         }
         let mut answers: Vec<(usize, Result<ReplicaResponse, ReadError>)> = Vec::new();
         let mut answer = || {
-            let answer = |(place, request)| (place, self.here.answer(tau, request));
+            let answer = |(place, request)| (place, self.here.find(tau, request));
             answers.extend(local.drain(..).map(answer));
         };
         let responses = if remote.is_empty() {
@@ -423,10 +391,7 @@ impl ReadStorage for Scattered {
         if !self.is_remote() {
             return watermark;
         }
-        let needed = match self.replicas.version().has(Feature::LastCommitReads) {
-            true => changed_at.min(watermark),
-            false => watermark,
-        };
+        let needed = changed_at.min(watermark);
         let reported = |(node, slots)| Some((self.replicas.watermark_of(node)?, slots));
         let mut holders: Vec<(Timestamp, SlotSet)> =
             self.replicas.holders(0).into_iter().filter_map(reported).collect();
@@ -532,9 +497,6 @@ impl ReadStorage for Scattered {
             Err(ReadError::NotHeld | ReadError::Corrupt(_)) => {}
             local => return local,
         }
-        if !self.replicas.version().has(Feature::SlotReads) {
-            return compare_values(self, keys, before, after);
-        }
         let (mut changed, request) = (Vec::new(), |keys| ReplicaRequest::Changes { keys, before });
         self.ask_for_keys(
             keys,
@@ -583,7 +545,7 @@ impl ReadStorage for Scattered {
     }
 
     fn is_scattered(&self) -> bool {
-        self.is_remote() && self.replicas.version().has(Feature::SlotReads)
+        self.is_remote()
     }
 
     fn remote_nodes(&self) -> usize {

@@ -25,7 +25,7 @@ use protocol::storage::{
     ChangeWatch, Changed, ExpectedRead, ExpectedReads, ReadError, ReadStorage, ScanCursor,
     ScanRequest, SnapshotPin,
 };
-use protocol::{ActiveVersion, Feature, JournalId, Timestamp, TransactionId};
+use protocol::{JournalId, Timestamp, TransactionId};
 
 use crate::buffer::Buffer;
 use crate::config::StorageOptions;
@@ -59,18 +59,11 @@ const SHARED_BUFFER_BYTES: usize = 16 << 10;
 /// that need an empty buffer.
 struct Applier {
     applied: Applied,
-    /// `None` until cluster version 5, or until the node has followed a journal by stream.
+    /// `None` if storage has no record of them, until the first delivery.
     heads: Option<Heads>,
     pending_page: Option<PendingPage>,
     /// Whether this process has applied a delivery.
     has_begun: bool,
-}
-
-impl Applier {
-    /// See [`Buffer::seal`].
-    fn seal(&self, buffer: &Buffer) -> bool {
-        buffer.seal(&self.applied, self.heads.is_some())
-    }
 }
 
 /// The state that is needed to write to the engine: to merge the buffer and to collect garbage.
@@ -81,10 +74,8 @@ struct Writer {
     /// `applied`. If the watermark advances without any transaction, it is stored only with the
     /// next batch of transactions, so that a read-only workload causes no disk writes.
     stored: Applied,
-    /// Whether superseded versions are stored in `Undo` instead of `History`.
-    uses_undo: bool,
-    /// Whether [`Storage::upgrade`] has nothing left to do.
-    is_upgraded: bool,
+    /// Whether [`Storage::enable_pages`] has nothing left to do.
+    has_enabled_pages: bool,
     /// Whether a crash or a failed write may have left a commit applied in part.
     may_be_interrupted: bool,
     outcomes: Expiry,
@@ -92,7 +83,7 @@ struct Writer {
     /// As last written to the engine.
     table_horizons: Arc<TableHorizons>,
     /// The last merged commit of each journal.
-    heads: Option<Heads>,
+    heads: Heads,
 }
 
 /// Whether storage can take writes.
@@ -140,7 +131,6 @@ pub struct Storage {
     blocked: repair::BlockedApply,
     crossbar: OnceLock<Arc<dyn WatermarkWait>>,
     pub(crate) evaluator: OnceLock<protocol::pushdown::Evaluator>,
-    version: OnceLock<ActiveVersion>,
     slot_needs: OnceLock<SlotNeeds>,
     pub(crate) dirty: DirtyFlag,
     pub(crate) checkpoints: CheckpointSignals,
@@ -180,7 +170,6 @@ impl Storage {
             engine = engine.name(), watermark = %applied.watermark, positions = ?applied.positions,
             "storage opened"
         );
-        let uses_undo = engine.get(Space::Meta, UNDO_KEY)?.is_some();
         let slots = Arc::new(match engine.get(Space::Meta, SLOTS_KEY)? {
             Some(bytes) => Slots::decode(&bytes)?,
             None => Slots::fixed(options.share.into()),
@@ -222,17 +211,15 @@ impl Storage {
             writer: Mutex::new(Writer {
                 stored: applied.clone(),
                 applied,
-                uses_undo,
-                is_upgraded: false,
+                has_enabled_pages: false,
                 may_be_interrupted: true,
                 outcomes: Expiry::default(),
                 slots,
                 table_horizons,
-                heads,
+                heads: heads.unwrap_or_default(),
             }),
             crossbar: OnceLock::new(),
             evaluator: OnceLock::new(),
-            version: OnceLock::new(),
             slot_needs: OnceLock::new(),
             dirty: DirtyFlag::default(),
             checkpoints: CheckpointSignals::default(),
@@ -252,28 +239,19 @@ impl Storage {
         let _ = self.crossbar.set(crossbar);
     }
 
-    /// Lets storage use the formats that `version` allows, now or later. Without this call it keeps
-    /// the formats that it has. Only the first call has an effect.
-    pub fn follow_version(&self, version: ActiveVersion) {
-        // The maintenance thread starts or resumes the conversion, even if nothing is written.
-        if self.version.get_or_init(|| version).has(Feature::Pages) {
-            self.dirty.mark();
-        }
-    }
-
-    /// Switches to pages and undo records, once the cluster version allows them. The switch is stored,
-    /// because a row's versions in `History` must all be older than those in `Undo`.
-    fn upgrade(&self, writer: &mut Writer) -> Result<(), EngineError> {
-        if writer.is_upgraded || !self.has_feature(Feature::Pages) {
+    /// Begins the conversion to pages, and stores the marker of undo records. It precedes the first
+    /// write, so that opening changes nothing.
+    fn enable_pages(&self, writer: &mut Writer) -> Result<(), EngineError> {
+        if writer.has_enabled_pages {
             return Ok(());
         }
         self.engine.enable_pages()?;
-        if !writer.uses_undo {
+        if self.engine.get(Space::Meta, UNDO_KEY)?.is_none() {
             let mut batch = WriteBatch::new();
             batch.put(Space::Meta, UNDO_KEY, &[]);
             self.engine.write(&batch)?;
         }
-        (writer.uses_undo, writer.is_upgraded) = (true, true);
+        writer.has_enabled_pages = true;
         Ok(())
     }
 
@@ -283,8 +261,8 @@ impl Storage {
         self.applier.lock().applied.clone()
     }
 
-    /// [`Storage::applied`], and the last applied commit of each journal. The commits are recorded
-    /// only from cluster version 5 or the first journal stream on, and are `None` before.
+    /// [`Storage::applied`], and the last applied commit of each journal. The commits are `None`
+    /// if storage has no record of them.
     pub fn applied_with_heads(&self) -> (Applied, Option<BTreeMap<JournalId, Timestamp>>) {
         let applier = self.applier.lock();
         (applier.applied.clone(), applier.heads.clone())

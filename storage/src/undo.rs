@@ -11,8 +11,8 @@
 //!
 //! If the superseded version was in a bad block, the record says only that. A read that reaches it fails.
 //!
-//! Cluster versions 1 and 2 store superseded versions in `History` instead, ordered by row. They are
-//! all older than those in `Undo`, so a read continues there when the chain ends.
+//! Storage may also have superseded versions in `History`, ordered by row. They are all older than
+//! those in `Undo`, so a read continues there when the chain ends.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, RangeInclusive};

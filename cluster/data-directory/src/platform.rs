@@ -1,6 +1,6 @@
 //! [`Platform`] on a real machine: the data directory's files and operating system threads.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
@@ -23,11 +23,15 @@ use crate::small_files::{self, ADDRESS_CACHE};
 /// How often a running node verifies its small files.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// Converts the old files in the folder of an engine, before that is opened.
+pub type Convert = fn(&Path) -> Result<(), EngineError>;
+
 pub struct SystemPlatform {
     directory: PathBuf,
     disk: DiskOptions,
     pages: PageOptions,
     space: Arc<SpaceGuard>,
+    convert: Convert,
     /// A channel that disconnects when the crossbar's thread ends, so that shutdown can wait for
     /// the thread.
     crossbar_ended: Mutex<Option<mpsc::Receiver<()>>>,
@@ -42,9 +46,19 @@ impl SystemPlatform {
         disk: DiskOptions,
         pages: PageOptions,
         space: Arc<SpaceGuard>,
+        convert: Convert,
     ) -> SystemPlatform {
         let (crossbar_ended, maintenance, engine) = Default::default();
-        SystemPlatform { directory, disk, pages, space, crossbar_ended, maintenance, engine }
+        SystemPlatform {
+            directory,
+            disk,
+            pages,
+            space,
+            convert,
+            crossbar_ended,
+            maintenance,
+            engine,
+        }
     }
 
     fn path(&self, folder: Folder) -> PathBuf {
@@ -131,6 +145,7 @@ impl Platform for SystemPlatform {
 
     fn open_engine(&self, folder: Folder) -> Result<Arc<dyn KvEngine>, NodeError> {
         let failed = |error| self.engine_failed(folder, error);
+        (self.convert)(&self.path(folder)).map_err(failed)?;
         let disk = DiskEngine::open_unchanged(&self.path(folder), &self.disk).map_err(failed)?;
         let disk = Arc::new(disk);
         if folder == Folder::Storage {

@@ -16,7 +16,7 @@ use membership::table::view::Membership;
 use membership::{Member, wire};
 use parking_lot::Mutex;
 use protocol::key::ShardMap;
-use protocol::{Feature, JournalId, ServiceId, ShardId};
+use protocol::{JournalId, ServiceId, ShardId};
 use runtime::Clock;
 use transport::{Caller, Class, Route, Service};
 
@@ -63,11 +63,6 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Whether other nodes have lock tables too. Nodes have none under cluster version 1.
-    fn has_other_tables(&self) -> bool {
-        self.membership.is_multi_node() && self.membership.version().has(Feature::LockingMode)
-    }
-
     /// Whether a node should be skipped as down: both the last request and the last heartbeat to it
     /// failed, and it leads no journal. A leader is always tried, because a restarted node can be
     /// elected before this node's next heartbeat reaches it.
@@ -90,7 +85,7 @@ impl Network for Cluster {
     }
 
     fn leader(&self, shard: ShardId) -> Option<u32> {
-        if !self.has_other_tables() {
+        if !self.membership.is_multi_node() {
             return Some(self.own_node());
         }
         self.journals.leader(JournalId(shard.0))?.try_into().ok()
@@ -98,7 +93,7 @@ impl Network for Cluster {
 
     fn nodes(&self, sql_only: bool) -> Vec<u32> {
         let mut nodes = BTreeSet::from([self.own_node()]);
-        if self.has_other_tables() {
+        if self.membership.is_multi_node() {
             let mut others = self.membership.nodes();
             others.retain(|one| {
                 one.state != NodeState::Joining && (one.role.serves_sql() || !sql_only)
@@ -111,10 +106,6 @@ impl Network for Cluster {
     fn is_distant(&self, node: u32) -> bool {
         let region = |node| self.membership.get(node).map(|one| one.locality.region);
         node != self.own_node() && region(node) != region(self.own_node())
-    }
-
-    fn wakes_waiters(&self) -> bool {
-        self.membership.version().has(Feature::WokenWaiters)
     }
 
     fn send(&self, node: u32, request: Request) -> BoxFuture<'static, Option<Response>> {
@@ -167,8 +158,7 @@ impl LeaderState for LockService {
         to: u64,
     ) -> BoxFuture<'static, TransferGuard> {
         Box::pin(async move {
-            let is_allowed = self.membership.version().has(Feature::LeaderHandover);
-            let departing = match u32::try_from(to).ok().filter(|_| is_allowed) {
+            let departing = match u32::try_from(to).ok() {
                 Some(to) => Some(self.router.clone().hand_over(ShardId(journal.0), to).await),
                 None => None,
             };

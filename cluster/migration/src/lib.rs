@@ -13,3 +13,5 @@
 
 pub mod directory;
 pub mod guard;
+pub mod notification_rows;
+pub mod storage_log;

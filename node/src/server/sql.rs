@@ -145,6 +145,7 @@ fn make_services(server: &Server) -> Result<Arc<Services>, Exit> {
     let (clock, sessions) = (member.clock().clone(), status.sessions.clone());
     let services = Services::new(storage, commit, clock, sessions, view, config);
     services.spawn_job(garbage.run(services.clone()));
+    services.spawn(migration::notification_rows::delete(services.clone()));
     query_processor::services::notifications::start(&services, |sink| member.subscribe(sink));
     Ok(services)
 }

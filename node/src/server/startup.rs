@@ -316,7 +316,8 @@ fn system_platform(
         open_files: files.storage_files,
         ..DiskOptions::default()
     };
-    Arc::new(SystemPlatform::new(directory.path.clone(), thresholds::disk(disk), pages, space))
+    let (path, disk) = (directory.path.clone(), thresholds::disk(disk));
+    Arc::new(SystemPlatform::new(path, disk, pages, space, migration::storage_log::convert))
 }
 
 fn storage_options(options: &StartOptions) -> StorageOptions {

@@ -16,13 +16,13 @@ use crate::execution::ddl::conflict_errors::changed_concurrently;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::locking::tables::lock_sequence;
 use crate::execution::peers::ask_cluster;
+use crate::services::interruptible;
 use crate::services::peers::Request;
 use crate::services::sequences::counter::{Counter, decode, encode, limit_error, reserve};
 use crate::services::sequences::rows::{Stored, key};
 use crate::services::sequences::{
     Definition, Draw, OrderedRequest, Sequence, ValuesRequest, definition_of,
 };
-use crate::services::{Services, interruptible};
 use crate::shortcuts::Shortcut;
 use crate::transaction::{Transaction, read_only_error};
 
@@ -246,25 +246,15 @@ pub fn restart_sequence(environment: &StatementEnvironment, oid: Oid, next: i64)
         environment.session.temporary.set_counter(oid, definition, counter);
         return Ok(());
     }
-    overwrite_sequence(
-        &environment.services,
-        &environment.transaction,
-        oid,
-        &Stored::in_new_epoch(counter),
-    )
+    overwrite_sequence(&environment.transaction, oid, &Stored::in_new_epoch(counter))
 }
 
 /// Deletes the rows of a dropped sequence, as part of the transaction.
-pub fn delete_sequence(services: &Services, transaction: &Transaction, oid: Oid) -> SqlResult<()> {
-    overwrite_sequence(services, transaction, oid, &Stored::default())
+pub fn delete_sequence(transaction: &Transaction, oid: Oid) -> SqlResult<()> {
+    overwrite_sequence(transaction, oid, &Stored::default())
 }
 
-fn overwrite_sequence(
-    services: &Services,
-    transaction: &Transaction,
-    oid: Oid,
-    stored: &Stored,
-) -> SqlResult<()> {
-    let mut writes = stored.overwrite(services.node.cluster_version(), oid).into_iter();
+fn overwrite_sequence(transaction: &Transaction, oid: Oid, stored: &Stored) -> SqlResult<()> {
+    let mut writes = stored.overwrite(oid).into_iter();
     writes.try_for_each(|write| transaction.write(write))
 }

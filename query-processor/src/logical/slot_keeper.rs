@@ -41,7 +41,7 @@ async fn round(services: &Services) -> SqlResult<()> {
         now: services.clock.now().latest,
         lease: services.config.advisory_lock_lease,
         limits,
-        lineage: is_carried.then(|| lineage(services)).transpose()?,
+        lineage: lineage(services)?,
         is_alive: &|process_id| services.registry.contains(process_id),
     };
     let mut updates = Vec::new();

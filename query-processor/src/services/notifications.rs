@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ::commit::Committer;
-use coordination::notifications::{Host, ROWS_KEPT};
+use coordination::notifications::Host;
 pub(crate) use coordination::notifications::{ListenAction, Listening, Mailbox, Notifications};
 use protocol::Timestamp;
 use protocol::delivery::DeliverySink;
@@ -106,7 +106,7 @@ pub fn start(
 ) {
     let notifications = services.shared.notifications.local().expect("the node's own services");
     let subscribed_at = subscribe(Arc::<Notifications>::downgrade(&notifications));
-    services.spawn(Arc::clone(&notifications).start(services.clone(), subscribed_at, ROWS_KEPT));
+    services.spawn(Arc::clone(&notifications).start(services.clone(), subscribed_at));
     let registry = Arc::clone(&services.registry);
     services.spawn(async move {
         loop {

@@ -36,8 +36,7 @@ pub fn fold(
     let sender = Sender { transaction: id, process_id, database };
     let mut seen = HashSet::new();
     let distinct = gathered.iter().filter(|&one| seen.insert(one));
-    let version = services.node.cluster_version();
-    for write in stored::writes(version, services.new_row_id(), sender, distinct) {
+    for write in stored::writes(services.new_row_id(), sender, distinct) {
         transaction.write(write)?;
     }
     transaction.finish_statement();

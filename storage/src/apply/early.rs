@@ -34,20 +34,13 @@ pub struct EarlyWrites<'a> {
     /// Each part counts as a step, so that a long commit is not taken for a stalled disk.
     pub(super) progress: &'a Operations,
     pub(super) part: WriteBatch,
-    /// Whether the cluster version allows early results of deltas.
-    pub(super) accepts_delta_results: bool,
     /// The timestamp of the results that were added.
     deltas_at: Option<Timestamp>,
 }
 
 impl<'a> EarlyWrites<'a> {
-    pub(crate) fn new(
-        engine: &'a dyn KvEngine,
-        progress: &'a Operations,
-        accepts_delta_results: bool,
-    ) -> EarlyWrites<'a> {
-        let part = WriteBatch::new();
-        EarlyWrites { engine, progress, part, accepts_delta_results, deltas_at: None }
+    pub(crate) fn new(engine: &'a dyn KvEngine, progress: &'a Operations) -> EarlyWrites<'a> {
+        EarlyWrites { engine, progress, part: WriteBatch::new(), deltas_at: None }
     }
 
     /// Adds the row that a delta at `tau` results in. Its undo record must have been added.
@@ -93,7 +86,7 @@ pub(crate) fn revert_delta_results(
     let end = encode_timestamp(tau.next());
     let (start, end) = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
     let mut records = engine.view().range(Space::Undo, start, end, Direction::Ascending);
-    let mut writes = EarlyWrites::new(engine, progress, false);
+    let mut writes = EarlyWrites::new(engine, progress);
     while let Some((placed, stored)) = records.next()? {
         let key = key_of_undo(placed);
         // If a lost row comes back with its early result, its timestamp shows that it has the delta.

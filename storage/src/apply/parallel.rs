@@ -63,7 +63,7 @@ impl<'a> SliceMerge<'a> {
         SliceMerge {
             times: self.times.clone(),
             batch: WriteBatch::new(),
-            early: EarlyWrites::new(self.engine, self.early.progress, false),
+            early: EarlyWrites::new(self.engine, self.early.progress),
             changed_deletions: Vec::new(),
             garbage: Vec::new(),
             updating: Updating::default(),

@@ -1,4 +1,4 @@
-//! The disk engine: an LSM tree of sorted files, in the format of the fjall library.
+//! The disk engine: an LSM tree of sorted files, in the format of the lsm-tree library.
 //!
 //! ```text
 //!  write ──▶ memtable ──flush──▶ newest run   ▭             a run is a list of files
@@ -34,7 +34,6 @@ mod flush;
 mod folder;
 mod garbage;
 mod identity;
-mod library;
 mod manifest;
 mod merge;
 pub(super) mod misplaced;
@@ -47,6 +46,7 @@ mod table_file;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unread_log;
 mod view;
 
 use std::io::{self, ErrorKind};
@@ -65,6 +65,7 @@ pub(crate) use self::damage::Damage;
 pub use self::misplaced::MisplacedBlocks;
 pub use self::rebuild::rebuild_table_files;
 use self::store::Store;
+pub use self::unread_log::UnreadLog;
 use self::view::DiskView;
 use super::{EngineError, KvEngine, KvView, PartSource, Space, WriteBatch, long_keys};
 
@@ -130,7 +131,7 @@ pub struct DiskEngine {
 
 impl DiskEngine {
     /// Opens or creates the engine in `folder`, which must contain nothing else. Opening needs no
-    /// free space, unless an earlier release has stopped during a flush.
+    /// free space.
     pub fn open(folder: &Path, options: &DiskOptions) -> Result<DiskEngine, EngineError> {
         let engine = DiskEngine::open_unchanged(folder, options)?;
         engine.activate().map(|()| engine)
@@ -191,9 +192,7 @@ impl DiskEngine {
 
 /// Runs `action`, and turns a panic into a fatal error. Blocks that the LSM library caches
 /// meanwhile are not charged to the calling statement's memory limit.
-pub(crate) fn guarded<T>(
-    action: impl FnOnce() -> Result<T, EngineError>,
-) -> Result<T, EngineError> {
+pub fn guarded<T>(action: impl FnOnce() -> Result<T, EngineError>) -> Result<T, EngineError> {
     limits::uncharged(|| catch_unwind(AssertUnwindSafe(action))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
@@ -201,14 +200,14 @@ pub(crate) fn guarded<T>(
     })
 }
 
-fn translate(error: lsm_tree::Error) -> EngineError {
+pub fn translate(error: lsm_tree::Error) -> EngineError {
     match error {
         lsm_tree::Error::Io(error) => error.downcast().unwrap_or_else(translate_io),
         _ => EngineError::Corrupt(error.to_string()),
     }
 }
 
-fn translate_io(error: io::Error) -> EngineError {
+pub fn translate_io(error: io::Error) -> EngineError {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
             EngineError::Full { free_bytes: 0, needed_bytes: store::MARGIN_BYTES }

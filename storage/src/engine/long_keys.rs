@@ -1,7 +1,7 @@
-//! Stores keys that are too long for fjall, the key-value engine, which takes at most 65,535 bytes.
+//! Stores keys that are too long for a table file, which takes at most 65,535 bytes.
 //!
 //! Long keys occur in the `History` key space, where escaping can double a key's length. They also
-//! occur in journal entries from releases that did not limit key length. Storage must apply every
+//! occur in stored journal entries, whose keys may have any length. Storage must apply every
 //! journal entry, so each key space has an overflow area with this layout:
 //!
 //! ```text
@@ -19,13 +19,13 @@ use sha2::{Digest, Sha256};
 
 use super::{EngineError, Pair, PairStream, Pairs, Space};
 
-/// The maximum length of a key that fjall can store, not counting the leading byte that identifies
+/// The maximum length of a key that a file can store, not counting the leading byte that identifies
 /// the key space.
 const ORDINARY_KEY_BYTES: usize = u16::MAX as usize - 1;
 const PREFIX_BYTES: usize = 60_000;
 const HASH_BYTES: usize = 32;
 /// The bit that marks a key as part of an overflow area, which holds the keys that are too long for
-/// fjall. It is set in the key's first byte.
+/// a file. It is set in the key's first byte.
 pub(super) const OVERFLOW_FLAG: u8 = 0x80;
 
 const _: () = assert!(PREFIX_BYTES + HASH_BYTES <= ORDINARY_KEY_BYTES);
@@ -36,13 +36,6 @@ type OwnedPair = (Vec<u8>, Vec<u8>);
 
 pub fn is_long(key: &[u8]) -> bool {
     key.len() > ORDINARY_KEY_BYTES
-}
-
-/// Whether the `History` key for this row key is too long for fjall, and so would be stored in an
-/// overflow area. Nodes of cluster version 1 cannot apply such a write.
-pub fn needs_overflow(key: &[u8]) -> bool {
-    key.len() > ORDINARY_KEY_BYTES / 4
-        && is_long(&crate::layout::history_key(key, protocol::Timestamp::ZERO))
 }
 
 fn prefix(key: &[u8]) -> &[u8] {

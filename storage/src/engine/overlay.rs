@@ -141,10 +141,6 @@ impl KvEngine for OverlayEngine {
         self.local.enable_pages()
     }
 
-    fn enable_columns(&self) {
-        self.local.enable_columns();
-    }
-
     fn has_pages(&self) -> bool {
         self.local.has_pages()
     }

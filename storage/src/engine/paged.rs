@@ -19,7 +19,7 @@
 //! 3. A view holds the roots and a view of the base engine, taken together. The writer copies the
 //!    nodes that a view refers to before it changes them.
 //! 4. Until [`KvEngine::enable_pages`] is called, all calls pass through to the base engine, which
-//!    then has the *row layout* of cluster versions 1 and 2.
+//!    then has the *row layout*: one key for each pair. A restore writes that layout.
 //! 5. Dirty nodes have a memory limit. A batch that would exceed it is [written through](write_through).
 //!    So is a large value, which is then in a file before the next one enters the memory.
 //! 6. The writes to a node that cannot be read may be [kept aside](aside).
@@ -208,8 +208,6 @@ struct Roots {
     /// The last checkpoint that the state includes.
     stored: Epoch,
     frozen: Option<FrozenBase>,
-    /// The space whose pages a checkpoint stores by [`columns`].
-    by_columns: Option<Space>,
     /// The nodes that wait for a [`repair`]. Their ranges refuse writes, except within holes.
     lost: Vec<Arc<LostNode>>,
     /// `None` if there are no holes.
@@ -540,16 +538,6 @@ impl KvEngine for PagedEngine {
 
     fn enable_pages(&self) -> Result<(), EngineError> {
         self.begin_conversion()
-    }
-
-    fn enable_columns(&self) {
-        if self.roots().by_columns.is_none() {
-            let _writer = self.writer.lock();
-            self.publish(Roots {
-                by_columns: Some(Space::Outcomes),
-                ..Roots::clone(&self.roots())
-            });
-        }
     }
 
     fn has_pages(&self) -> bool {

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use protocol::slots::{SlotSet, slot_of};
 use protocol::storage::{
     Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, SnapshotPin, StoredRow,
 };
-use protocol::{ClusterVersion, Timestamp};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -53,10 +53,6 @@ struct OutdatedMap {
 impl Replicas for OutdatedMap {
     fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
         self.holders.clone()
-    }
-
-    fn version(&self) -> ClusterVersion {
-        ClusterVersion::LATEST
     }
 
     fn ask(
@@ -204,7 +200,7 @@ impl World<'_> {
                 history.catch_up(&donor, request.tau);
                 match donor.read_page(&request) {
                     Ok(mut page) => {
-                        // Below cluster version 4, a page is stored without its missing versions.
+                        // Node 0 stores a page without its missing versions.
                         let is_paged =
                             node != 0 && copy_history((&donor, &storage), &request, &mut page);
                         self.coverage.long_histories += usize::from(is_paged);

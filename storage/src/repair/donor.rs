@@ -12,8 +12,8 @@ use crate::layout::{decode_timestamp, latest_header, split_latest, timed_key_tau
 use crate::moves::donor::Donor;
 use crate::undo::{LOST_RECORD, key_of_undo, visit_superseded};
 
-/// Whether `view` has versions in the layout of cluster version 2. Each replica left that layout at
-/// another commit, so their records of `Undo` differ until those versions have expired.
+/// Whether `view` has versions in `History`. Each replica began to use `Undo` at another commit, so
+/// their records of `Undo` differ until those versions have expired.
 pub fn has_old_history(view: &dyn KvView) -> Result<bool, EngineError> {
     Ok(KeyRange::all(Space::History).pairs(view).next()?.is_some())
 }

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use protocol::delivery::ApplyError;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
-use protocol::{ActiveVersion, ClusterVersion};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -57,7 +56,6 @@ fn open(folder: &TempDir, cache_bytes: usize) -> Arc<Storage> {
         ..StorageOptions::default()
     };
     let storage = Storage::open(pages, options).expect("opens");
-    storage.follow_version(ActiveVersion::latest());
     storage.release_tables_with(SLOT_NEEDS);
     while storage.compact().expect("converted to pages") {}
     repair(&storage).listen(Box::new(|| true));
@@ -122,10 +120,6 @@ impl Peers {
 impl Replicas for Peers {
     fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
         vec![(0, SlotSet::ALL), (1, SlotSet::ALL)]
-    }
-
-    fn version(&self) -> ClusterVersion {
-        ClusterVersion::LATEST
     }
 
     fn ask(

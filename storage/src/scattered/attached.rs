@@ -115,7 +115,7 @@ pub(super) fn answer(
             keys.extend(found.filter_map(|(key, value)| row_key(key, value.as_ref()?)));
             ReplicaResponse::Values(values)
         }
-        _ => storage.answer(tau, request)?,
+        _ => storage.find(tau, request)?,
     };
     match &response {
         ReplicaResponse::Scanned { rows, .. } => add_row_keys(rows, &mut keys)?,

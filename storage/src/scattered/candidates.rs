@@ -3,7 +3,7 @@
 use protocol::key::table_of;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadError;
-use protocol::{Feature, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{LATE, ReplicaResponse, Scattered};
@@ -71,7 +71,7 @@ impl Candidates<'_> {
 
     /// Assumes that every node that has not failed holds every slot, until it says otherwise.
     fn search(&mut self) -> Result<(), ReadError> {
-        if self.searches == SEARCHES_MAX || !self.rows.replicas.version().has(Feature::SlotMoves) {
+        if self.searches == SEARCHES_MAX {
             let reason = "the cluster has no replica of these rows";
             return Err(self.failure.take().unwrap_or(ReadError::Unreachable(reason.to_owned())));
         }

@@ -11,14 +11,13 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use protocol::Feature;
 use protocol::paging::{Page, PageSource, Rows};
 use protocol::pushdown::{Columns, EvaluatedPage, Pushdown};
 use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ScanRequest, StoredRow};
 
-use super::candidates::{Candidates, HERE};
-use super::{Range, ReplicaRequest, ReplicaResponse, Scattered, SlotScan};
+use super::candidates::Candidates;
+use super::{ReplicaRequest, ReplicaResponse, Scattered, SlotScan};
 use crate::slots::asked_for;
 
 /// While pages are empty, each request asks for four times as many rows, up to this number.
@@ -58,11 +57,6 @@ impl Part {
         response: ReplicaResponse,
     ) -> Result<Part, Result<ReplicaResponse, ReadError>> {
         let (rows, last) = match response {
-            ReplicaResponse::Page(page) => {
-                let Rows { more, rows } = page.unpack().map_err(Err)?;
-                let last = rows.back().filter(|_| more).map(|row| Bytes::copy_from_slice(&row.key));
-                (rows, last)
-            }
             ReplicaResponse::Scanned { rows, last }
             | ReplicaResponse::Evaluated(EvaluatedPage { rows, last, .. }) => {
                 (Page { more: false, rows }.unpack().map_err(Err)?.rows, last)
@@ -92,25 +86,6 @@ impl MergedScan {
         }
     }
 
-    /// The requests by which `node` is asked for `scan`. Below cluster version 3, each is for adjacent slots.
-    fn requests(&self, node: u32, scan: SlotScan) -> Vec<ReplicaRequest> {
-        if let Some(pushdown) = &self.pushdown {
-            return vec![ReplicaRequest::Evaluate(scan, pushdown.clone())];
-        }
-        let version = self.source.replicas.version();
-        if node == HERE || version.has(Feature::SlotReads) {
-            return vec![ReplicaRequest::Scan(scan)];
-        }
-        let request = |share| {
-            let SlotScan { start, end, direction, rows, tests, .. } = scan.clone();
-            if tests.is_empty() || !version.has(Feature::RemoteFilters) {
-                return ReplicaRequest::Range { start, end, direction, share, rows };
-            }
-            ReplicaRequest::Filtered { range: Range { start, end, direction, share, rows }, tests }
-        };
-        scan.slots.ranges().into_iter().map(request).collect()
-    }
-
     /// Fetches the next page of every part that is running out of rows.
     fn refill(&mut self, rest: &ScanRequest, rows: u32) -> Result<(), ReadError> {
         for part in self.parts.iter_mut().filter(|part| part.rows.len() <= part.refill_at) {
@@ -137,10 +112,12 @@ impl MergedScan {
                     let (start, end, tests) = (start.clone(), end.clone(), tests.clone());
                     let scan =
                         SlotScan { start, end, direction: rest.direction, slots, rows, tests };
-                    for request in self.requests(node, scan) {
-                        asked.push((node, request.slots(), last.clone()));
-                        requests.push((node, request));
-                    }
+                    let request = match &self.pushdown {
+                        Some(pushdown) => ReplicaRequest::Evaluate(scan, pushdown.clone()),
+                        None => ReplicaRequest::Scan(scan),
+                    };
+                    asked.push((node, slots, last.clone()));
+                    requests.push((node, request));
                 }
             }
             let responses = source.ask(rest.tau, requests, self.then_reads.as_ref())?;
@@ -201,7 +178,7 @@ impl PageSource for MergedScan {
     }
 
     fn push_down(&mut self, pushdown: Pushdown) -> bool {
-        if self.start.is_some() || !self.source.replicas.version().has(Feature::Pushdown) {
+        if self.start.is_some() {
             return false;
         }
         self.is_reduced = pushdown.reduces;

@@ -7,11 +7,11 @@ use protocol::Timestamp;
 use protocol::paging::{PAGE_BYTES, Page};
 use protocol::pushdown::{Columns, Evaluator, PageBounds, Pushdown};
 use protocol::slots::SlotSet;
-use protocol::storage::{ColumnTest, ReadError, ReadStorage, ScanCursor, ScanRequest};
+use protocol::storage::{ReadError, ReadStorage, ScanCursor, ScanRequest};
 use protocol::threshold::Threshold;
 
 use super::pushdown::{HeldFilter, ReplicaFilter};
-use super::{Range, ReplicaRequest, ReplicaResponse, SlotScan, attached};
+use super::{ReplicaRequest, ReplicaResponse, SlotScan, attached};
 use crate::storage::Storage;
 
 /// A scan of slots examines at most this many rows for each row that is requested, and at least
@@ -42,19 +42,6 @@ impl Storage {
         self.evaluator.get_or_init(|| evaluator);
     }
 
-    /// Serves another node's request. The watermark must have reached
-    /// [`ReplicaRequest::needed_watermark`].
-    pub fn find(
-        &self,
-        tau: Timestamp,
-        wanted: ReplicaRequest,
-    ) -> Result<ReplicaResponse, ReadError> {
-        match self.answer(tau, wanted)? {
-            ReplicaResponse::NotHeld { .. } if !self.allows_moves() => Err(ReadError::NotHeld),
-            response => Ok(response),
-        }
-    }
-
     /// Scans the system rows and the rows of `slots`, which must be held.
     pub fn scan_slots(
         &self,
@@ -65,7 +52,8 @@ impl Storage {
         Ok(Box::new(self.open_scan(ScanRequest { filter: Some(filter), ..request }, slots)?))
     }
 
-    pub(super) fn answer(
+    /// Serves a request. The watermark must have reached [`ReplicaRequest::needed_watermark`].
+    pub fn find(
         &self,
         tau: Timestamp,
         wanted: ReplicaRequest,
@@ -78,17 +66,16 @@ impl Storage {
             ReplicaRequest::ForColumns { columns, local, request } => {
                 attached::answer(self, tau, *request, (&columns, local))
             }
-            ReplicaRequest::Range { start, end, direction, share, rows } => {
-                self.page(tau, Range { start, end, direction, share, rows }, Vec::new())
+            ReplicaRequest::Unused1 | ReplicaRequest::Unused2 => {
+                Err(ReadError::Engine("unknown read request".to_owned()))
             }
-            ReplicaRequest::Filtered { range, tests } => self.page(tau, range, tests),
             ReplicaRequest::Scan(scan) => self.scanned(tau, scan),
             ReplicaRequest::Evaluate(scan, pushdown) => self.evaluated(tau, scan, &pushdown),
             ReplicaRequest::Ranges(reads, slots) => self.ranges(tau, reads, slots),
             ReplicaRequest::Unchanged { since, request } => {
                 // The reader's pin does not protect a timestamp below `tau`.
                 let _pin = self.pin_for_scan(tau.min(self.watermark()));
-                return self.answer(tau.min(self.watermark().max(since)), *request);
+                return self.find(tau.min(self.watermark().max(since)), *request);
             }
             ReplicaRequest::WrittenAfter { keys, since } => {
                 self.written_after(&keys, since, tau).map(ReplicaResponse::Written)
@@ -125,19 +112,6 @@ impl Storage {
             values.push(value);
         }
         Ok(values)
-    }
-
-    /// Answers a request of cluster version 1 or 2, whose page may be empty only at the end of the range.
-    fn page(
-        &self,
-        tau: Timestamp,
-        range: Range,
-        tests: Vec<ColumnTest>,
-    ) -> Result<ReplicaResponse, ReadError> {
-        let Range { start, end, direction, share, rows } = range;
-        let scan = SlotScan { start, end, direction, slots: share.into(), rows, tests };
-        let ScannedPage { rows, last, .. } = self.scan_page(tau, scan, usize::MAX)?;
-        Ok(ReplicaResponse::Page(Page { more: last.is_some(), rows }))
     }
 
     fn scanned(&self, tau: Timestamp, scan: SlotScan) -> Result<ReplicaResponse, ReadError> {
@@ -201,9 +175,8 @@ impl Storage {
                 }
                 Ok(())
             });
-            // The page ends before a bad block. One without a limit must not end without a row.
-            let has_progressed = !bytes.is_empty() || examined > 0 && examined_max < usize::MAX;
-            if matches!(visited, Err(ReadError::Corrupt(_))) && has_progressed {
+            // The page ends before a bad block.
+            if matches!(visited, Err(ReadError::Corrupt(_))) && examined > 0 {
                 last = Some(seen.into());
                 break;
             }

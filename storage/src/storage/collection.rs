@@ -311,8 +311,8 @@ impl Storage {
     /// Continues the engine's deferred work. Returns whether the caller should call this function
     /// again soon.
     pub fn compact(&self) -> Result<bool, EngineError> {
-        let upgraded = self.upgrade(&mut self.writer.lock());
-        upgraded.and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
+        let enabled = self.enable_pages(&mut self.writer.lock());
+        enabled.and_then(|()| self.engine.compact()).inspect_err(|error| self.note(error))
     }
 
     /// Collects all garbage that is due and frees its disk space, which otherwise happens only when

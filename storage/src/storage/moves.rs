@@ -3,11 +3,11 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use protocol::Timestamp;
 use protocol::key::FIRST_USER_TABLE;
 use protocol::slots::{HeldSlots, SlotSet, slot_of};
 use protocol::storage::{Direction, ReadError};
 use protocol::storage_shard::SLOTS;
-use protocol::{Feature, Timestamp};
 use runtime::fault_injection::{self, Site};
 
 use super::unheld_tables::adopt_table_horizons;
@@ -54,23 +54,18 @@ impl Storage {
         Ok(None)
     }
 
-    /// Whether the cluster version allows slots to move.
-    pub(crate) fn allows_moves(&self) -> bool {
-        self.has_feature(Feature::SlotMoves)
-    }
-
     /// Drops the slots outside `wanted`, and begins to gain the missing ones. A wanted slot whose rows
-    /// are still being deleted is gained by a later call. Does nothing below cluster version 3.
+    /// are still being deleted is gained by a later call.
     pub fn set_slots(&self, wanted: SlotSet) -> Result<(), EngineError> {
         self.fail_on_panic(|| {
             let before = self.slots();
-            if before.towards(wanted) == *before || !self.allows_moves() {
+            if before.towards(wanted) == *before {
                 return Ok(());
             }
             let (mut applier, mut writer) = self.drained()?;
             let slots = writer.slots.towards(wanted);
             applier.pending_page = None;
-            self.upgrade(&mut writer).inspect_err(|error| self.note(error))?;
+            self.enable_pages(&mut writer).inspect_err(|error| self.note(error))?;
             self.write_slots(&mut writer, WriteBatch::new(), slots)
         })
     }

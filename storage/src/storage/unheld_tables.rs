@@ -8,10 +8,10 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::key::{DESCRIPTOR_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, ReadStorage};
 use protocol::threshold::Threshold;
-use protocol::{Feature, Timestamp};
 
 use super::collection::ReplicationSlot;
 use super::{Storage, Writer};
@@ -95,14 +95,12 @@ pub(super) fn advance_table_horizons(
     }
     storage.horizon.forget_passed_tables();
     // A read continues in `History` where a chain in `Undo` ends, so those versions must go first.
-    let uses_undo = storage.writer.lock().uses_undo;
-    if !uses_undo || has_old_history(storage.engine.view().as_ref())? {
+    if has_old_history(storage.engine.view().as_ref())? {
         return Ok(Arc::default());
     }
     let interval = storage.options.retention_nanos / ADVANCES_PER_RETENTION;
     let latest = storage.horizon.tables().latest().max(storage.horizon.get());
-    if storage.has_feature(Feature::TableHorizons)
-        && !stalled.is_empty()
+    if !stalled.is_empty()
         && latest < limit.min(ReadStorage::changed_at(storage))
         && sweep.tried.plus_nanos(interval) <= limit
     {

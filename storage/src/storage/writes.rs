@@ -13,7 +13,7 @@ use protocol::key::{
     SystemIndex, deleted_range, prefix, table_of,
 };
 use protocol::threshold::Threshold;
-use protocol::{Feature, JournalId, Timestamp};
+use protocol::{JournalId, Timestamp};
 use runtime::fault_injection::{Mark, Site, fires, reached};
 
 use super::{Applier, Storage, Writer};
@@ -21,7 +21,7 @@ use crate::apply::{BATCH_BYTES, BULK_WRITES, EarlyWrites, SliceMerge, revert_del
 use crate::buffer::segment::{Change, Segment, Version};
 use crate::buffer::{Sealed, SharedSegment};
 use crate::engine::{EngineError, Space, WriteBatch};
-use crate::heads::{self, Heads};
+use crate::heads;
 use crate::layout::{APPLIED_KEY, Applied, HEADS_KEY, LATEST_HEADER_BYTES, encode_timestamp};
 use crate::outcomes;
 use crate::range_deletions::RangeDeletion;
@@ -74,11 +74,7 @@ impl Storage {
             self.revert_interrupted(&mut self.writer.lock())?;
             applier.has_begun = true;
         }
-        if applier.heads.is_none()
-            && (self.has_feature(Feature::WalRepair) || self.watches.filtered_up_to().is_some())
-        {
-            applier.heads = Some(Heads::new());
-        }
+        applier.heads.get_or_insert_default();
         let first = delivery.transactions.partition_point(|one| one.tau_commit <= done);
         let (last, is_complete) = match &delivery.transactions[first..] {
             [] => (done, true),
@@ -115,9 +111,7 @@ impl Storage {
             self.insert(&open, transaction, &slots, &mut applier.applied);
             self.watches.note(transaction);
             self.recent_writes.note(transaction);
-            if let Some(heads) = &mut applier.heads {
-                heads.insert(transaction.journal, last);
-            }
+            applier.heads.get_or_insert_default().insert(transaction.journal, last);
             applier.pending_page.take_if(|pending| !pending.keep(transaction));
             bytes += size_of::<DeliveredTransaction>() + transaction.size_bytes();
             count += 1;
@@ -223,7 +217,7 @@ impl Storage {
 
     /// Moves all commits that were applied before this call from the buffer to the engine.
     pub fn merge(&self) -> Result<(), EngineError> {
-        self.merge_with(|| self.applier.lock().seal(&self.buffer))
+        self.merge_with(|| self.buffer.seal(&self.applier.lock().applied))
     }
 
     /// Like [`Storage::merge`], but leaves the commits in the buffer if they must wait for disk space, for
@@ -239,7 +233,7 @@ impl Storage {
         // Commits wait only for the merge of what has arrived during this one.
         self.merge()?;
         let applier = self.applier.lock();
-        self.merge_with(|| applier.seal(&self.buffer))?;
+        self.merge_with(|| self.buffer.seal(&applier.applied))?;
         Ok((applier, self.writer.lock()))
     }
 
@@ -306,39 +300,33 @@ impl Storage {
         slice: Range<usize>,
     ) -> Result<(), EngineError> {
         self.revert_interrupted(writer)?;
-        self.upgrade(writer)?;
+        self.enable_pages(writer)?;
         let (engine, deletions) = (self.engine.as_ref(), self.deletions.current());
-        let has_feature = self.has_feature(Feature::EarlyDeltaResults);
-        let early = EarlyWrites::new(engine, &self.batches, has_feature);
-        let (target, source) = ((engine, writer.uses_undo), (segment, slice.clone()));
+        let early = EarlyWrites::new(engine, &self.batches);
+        let source = (segment, slice.clone());
         let versions = segment.versions_in(slice.clone());
         writer.may_be_interrupted = true;
         let Some(mut merged) =
-            SliceMerge::new(target, deletions.as_deref(), source, early).run()?
+            SliceMerge::new(engine, deletions.as_deref(), source, early).run()?
         else {
             writer.may_be_interrupted = false;
             self.buffer.adapt_slices(versions, 200);
             return Ok(());
         };
         let (mut applied, mut heads) = (writer.applied.clone(), writer.heads.clone());
-        heads = heads.or_else(|| sealed.has_heads.then(Heads::new));
         for commit in &segment.commits()[slice.clone()] {
             applied.watermark = commit.tau;
             if commit.changes_catalog {
                 applied.catalog_changed_at = commit.tau;
             }
-            if let Some(heads) = &mut heads {
-                heads.insert(commit.journal, commit.tau);
-            }
+            heads.insert(commit.journal, commit.tau);
         }
         if slice.end == segment.commits().len() {
             applied = Applied::clone(&sealed.applied);
         }
-        outcomes::store(engine, self.version.get(), &segment.commits()[slice], &mut merged.batch);
+        outcomes::store(&segment.commits()[slice], &mut merged.batch);
         merged.batch.put(Space::Meta, APPLIED_KEY, &[&applied.encode()]);
-        if let Some(heads) = &heads {
-            merged.batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(heads)]);
-        }
+        merged.batch.put(Space::Meta, HEADS_KEY, &[&heads::encode(&heads)]);
         engine.write(&merged.batch)?;
         (writer.stored, writer.applied, writer.heads) = (applied.clone(), applied, heads);
         writer.may_be_interrupted = false;
@@ -356,10 +344,6 @@ impl Storage {
             writer.may_be_interrupted = false;
         }
         Ok(())
-    }
-
-    pub(super) fn has_feature(&self, feature: Feature) -> bool {
-        self.version.get().is_some_and(|version| version.has(feature))
     }
 
     /// The time that background merges have taken since the last call. It is a part of applying commits.
@@ -493,7 +477,7 @@ mod tests {
             let options = StorageOptions { buffer_bytes, ..Default::default() };
             let storage = Storage::open(Arc::new(MemoryEngine::default()), options).expect("opens");
             apply(&storage, 10);
-            assert!(storage.applier.lock().seal(&storage.buffer));
+            assert!(storage.buffer.seal(&storage.applier.lock().applied));
             assert!(!storage.has_backlog());
             let mut timestamps = 11..10_000;
             while !storage.has_backlog() {
@@ -515,7 +499,7 @@ mod tests {
         apply(&storage, 10);
         assert_eq!(durable(), Position(10));
         apply(&storage, 20);
-        assert!(storage.applier.lock().seal(&storage.buffer));
+        assert!(storage.buffer.seal(&storage.applier.lock().applied));
         storage.collect(u64::MAX).expect("collects");
         assert_eq!(durable(), Position(10));
         storage.merge().expect("merges");

@@ -20,7 +20,7 @@ use storage::{
 use types::{Datum, oid};
 
 use crate::support::{
-    delivery, id_of, open_upgraded, scan, short_retention, tiny_pages, transaction, write,
+    delivery, id_of, open_storage, scan, short_retention, tiny_pages, transaction, write,
 };
 
 const ROWS: u32 = 20_000;
@@ -121,7 +121,7 @@ fn commit(storage: &Storage, transaction: DecidedTransaction) {
 fn open_on(disk: &Arc<SlowDisk>, buffer_bytes: usize) -> Arc<Storage> {
     let pages = PageOptions { page_bytes: 1 << 10, read_threads: 16, ..PageOptions::default() };
     let engine = Arc::new(PagedEngine::open(disk.clone(), &pages).expect("opens"));
-    open_upgraded(engine, StorageOptions { buffer_bytes, ..StorageOptions::default() })
+    open_storage(engine, StorageOptions { buffer_bytes, ..StorageOptions::default() })
 }
 
 /// Storage with [`ROWS`] rows at timestamp 10, of which none is cached.
@@ -278,7 +278,7 @@ fn reads_see_whole_commits_while_merges_and_garbage_collection_run() {
     const COUNTERS: u32 = 5;
     const LAST: u32 = 4_000;
     let options = StorageOptions { buffer_bytes: 16 << 10, ..short_retention(8) };
-    let storage = open_upgraded(tiny_pages(Arc::new(MemoryEngine::new())), options);
+    let storage = open_storage(tiny_pages(Arc::new(MemoryEngine::new())), options);
     let own = |tau: u32| write(&key(COUNTERS + tau), Some(&row(tau.into())));
     let counters = (0..COUNTERS).map(|number| write(&key(number), Some(&row(1))));
     commit(&storage, transaction(1, counters.chain([own(1)]).collect()));

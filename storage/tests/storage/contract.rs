@@ -11,35 +11,27 @@ use protocol::delivery::{ApplyError, DeliverySink};
 use protocol::key::{DESCRIPTOR_TABLE, NAME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::storage::{Direction, Filtered, ReadError, ReadStorage, RowFilter, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
-use protocol::{ActiveVersion, ClusterVersion, JournalId, TableId, Timestamp};
+use protocol::{JournalId, TableId, Timestamp};
 use storage::engine::{KeyRange, KvView, Space, WriteBatch};
 use storage::{
     Applied, Condition, DiskEngine, DiskOptions, EngineError, KvEngine, Maintenance,
     MaintenanceEvents, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions,
 };
 
-/// Runs `test` on both base engines, each with the row layout and with pages.
+/// Runs `test` on both base engines, each directly and with pages.
 fn on_all(test: impl Fn(Arc<dyn KvEngine>)) {
     for has_pages in [false, true] {
         let folder = tempfile::tempdir().expect("a folder");
         let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
         let disk = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
         for base in [Arc::new(MemoryEngine::new()) as Arc<dyn KvEngine>, disk] {
-            let engine = tiny_pages(base);
-            if has_pages {
-                engine.enable_pages().expect("converts");
-            }
-            test(engine);
+            test(if has_pages { tiny_pages(base) } else { base });
         }
     }
 }
 
-/// Opens storage at the cluster version that matches the engine's layout.
 fn open(engine: Arc<dyn KvEngine>) -> Arc<Storage> {
-    match engine.has_pages() {
-        true => open_upgraded(engine, short_retention(1_000)),
-        false => Storage::open(engine, short_retention(1_000)).expect("opens"),
-    }
+    open_storage(engine, short_retention(1_000))
 }
 
 fn put(storage: &Storage, tau: u64, writes: Vec<DecidedWrite>) {
@@ -387,11 +379,12 @@ fn reclaims_space_after_restart(has_pages: bool) {
     let open_disk = || {
         let options = DiskOptions { reserve_bytes: 0, ..Default::default() };
         let disk = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
-        let engine = PagedEngine::open(disk, &PageOptions::default()).expect("opens");
-        if has_pages {
-            engine.enable_pages().expect("converts");
+        match has_pages {
+            true => {
+                open(Arc::new(PagedEngine::open(disk, &PageOptions::default()).expect("opens")))
+            }
+            false => open(disk),
         }
-        open(Arc::new(engine))
     };
     let table_bytes = || -> u64 {
         let files = folder.path().join("keyspaces/1/tables").read_dir().expect("exists");
@@ -419,23 +412,21 @@ fn reclaims_space_after_restart(has_pages: bool) {
     }
 }
 
-/// A release that knows only the row layout reads the base engine in the same way.
 #[test]
-fn row_layout_is_kept_until_cluster_version_3_and_refused_afterwards() {
-    let (base, version) = (Arc::new(MemoryEngine::new()), ActiveVersion::new(ClusterVersion::V2));
+fn row_layout_is_read_and_is_converted_by_the_first_write() {
+    let (base, mut model) = (Arc::new(MemoryEngine::new()), Model::default());
+    model.apply(&transaction(10, vec![write(b"k", Some(b"1"))]));
+    model.apply(&transaction(20, vec![write(b"k", Some(b"2"))]));
+    row_layout::store(&*base, &model, 20, 20);
     let storage = open(tiny_pages(base.clone()));
-    storage.follow_version(version.clone());
-    put(&storage, 10, vec![write(b"k", Some(b"1"))]);
-    put(&storage, 20, vec![write(b"k", Some(b"2"))]);
-    storage.compact().expect("compacts");
+    assert_eq!(value(&storage, b"k", 10).as_deref(), Some(&b"1"[..]));
     assert_eq!(value(&open(base.clone()), b"k", 10).as_deref(), Some(&b"1"[..]));
-    version.advance(ClusterVersion::V3);
     put(&storage, 30, vec![write(b"k", Some(b"3"))]);
     storage.persist().expect("persists");
     let refused = Storage::open(base.clone(), StorageOptions::default());
     assert!(matches!(refused.err(), Some(EngineError::Corrupt(_))));
 
-    // A copy has versions in both forms, and its receiver may not know the cluster version yet.
+    // A copy has versions in both forms.
     let (copied, mut copy) = (Arc::new(MemoryEngine::new()), open(tiny_pages(base)).copy_out());
     while let Some(chunk) = copy.next_chunk(64).expect("reads") {
         storage::copy::copy_in(copied.as_ref(), &chunk).expect("writes");
@@ -561,7 +552,7 @@ fn invalid_records_are_reported_as_corruption() {
 #[test]
 fn outcomes_take_space_for_the_commits_of_their_retention_however_many_rows_there_are() {
     let engine = tiny_pages(Arc::new(MemoryEngine::new()));
-    let storage = open_upgraded(engine.clone(), short_retention(25));
+    let storage = open_storage(engine.clone(), short_retention(25));
     let kept = storage.options().outcome_retention_nanos;
     for tau in 1..=10 * kept {
         put(&storage, tau, vec![write(&tau.to_be_bytes(), Some(b"row"))]);
@@ -624,7 +615,7 @@ fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
 fn checkpoint_follows_the_volume_of_the_writes() {
     let options =
         StorageOptions { persist_every: Duration::from_secs(3_600), ..Default::default() };
-    let storage = open_upgraded(tiny_pages(Arc::new(MemoryEngine::new())), options);
+    let storage = open_storage(tiny_pages(Arc::new(MemoryEngine::new())), options);
     let events = RecordedEvents::default();
     let _maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
     put(&storage, 1, vec![write(b"small", Some(b"v"))]);

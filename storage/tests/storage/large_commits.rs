@@ -14,7 +14,7 @@ use storage::engine::{KvView, Space, WriteBatch};
 use storage::{EngineError, KvEngine, MemoryEngine, Storage};
 use types::{Datum, oid};
 
-use crate::support::{delivery, id_of, open_upgraded, scan, short_retention, transaction, write};
+use crate::support::{delivery, id_of, open_storage, scan, short_retention, transaction, write};
 
 const ROWS: u32 = 600;
 const ROW_BYTES: usize = 24 << 10;
@@ -88,7 +88,7 @@ fn additions(numbers: std::ops::Range<u32>) -> DecidedTransaction {
 
 fn loaded() -> (Arc<Limited>, Arc<Storage>) {
     let engine = Arc::new(Limited { batches_left: usize::MAX.into(), ..Limited::default() });
-    let storage = open_upgraded(engine.clone(), short_retention(1_000));
+    let storage = open_storage(engine.clone(), short_retention(1_000));
     let rows = (0..ROWS).map(|number| write(&key(number), Some(&row(0)))).collect();
     storage.apply(&delivery(vec![transaction(10, rows)], 10, 10)).expect("applies");
     engine.largest_batch.store(0, Ordering::Relaxed);
@@ -110,14 +110,14 @@ fn apply_with_failures(commits: Vec<DecidedTransaction>) -> (Vec<i64>, usize) {
         }
         assert!(matches!(result, Err(ApplyError::Retry { .. })), "{result:?}");
         if batches % 2 == 0 {
-            storage = open_upgraded(engine.clone(), short_retention(1_000));
+            storage = open_storage(engine.clone(), short_retention(1_000));
             assert_eq!(storage.watermark(), Timestamp(10));
         } else {
             buffered = counters(&storage, 20);
         }
     }
     assert_eq!(buffered, counters(&storage, 20), "reads see a commit whose merge has failed");
-    let storage = open_upgraded(engine.clone(), short_retention(1_000));
+    let storage = open_storage(engine.clone(), short_retention(1_000));
     storage.apply(&delivery(Vec::new(), 30, 30)).expect("nothing is left to revert");
     (counters(&storage, 30), engine.largest_batch.load(Ordering::Relaxed))
 }
@@ -184,7 +184,7 @@ fn partly_written_commit_that_is_not_delivered_again_has_no_effect() {
     engine.batches_left.store(2, Ordering::Relaxed);
     assert!(storage.apply(&delivery(vec![additions(0..ROWS)], 20, 20)).is_err());
     engine.batches_left.store(usize::MAX, Ordering::Relaxed);
-    let storage = open_upgraded(engine, short_retention(1_000));
+    let storage = open_storage(engine, short_retention(1_000));
     storage.apply(&delivery(Vec::new(), 30, 30)).expect("applies");
     assert_eq!(counters(&storage, 30), [0; ROWS as usize]);
 }

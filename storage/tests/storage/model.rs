@@ -15,10 +15,10 @@ use protocol::delivery::DeliverySink;
 use protocol::key::{deleted_range, range_deletion_key};
 use protocol::storage::{Changed, Direction, ReadError, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{ActiveVersion, ClusterVersion, JournalId, Timestamp};
+use protocol::{JournalId, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use storage::engine::{Space, WriteBatch};
+use storage::engine::{KeyRange, Space, WriteBatch};
 use storage::{
     DiskEngine, DiskOptions, KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage,
     StorageOptions,
@@ -49,8 +49,6 @@ enum Broken {
 /// committed so far.
 struct World {
     engine: Arc<dyn KvEngine>,
-    /// The cluster version, which decides whether storage uses pages and undo records.
-    version: ActiveVersion,
     broken: Option<Broken>,
     buffer_bytes: usize,
     storage: Arc<Storage>,
@@ -75,12 +73,10 @@ fn open(base: Arc<dyn KvEngine>, buffer_bytes: usize) -> (Arc<dyn KvEngine>, Arc
 }
 
 impl World {
-    fn new(base: Arc<dyn KvEngine>, version: ClusterVersion, buffer_bytes: usize) -> World {
-        let ((engine, storage), version) = (open(base, buffer_bytes), ActiveVersion::new(version));
-        storage.follow_version(version.clone());
+    fn new(base: Arc<dyn KvEngine>, buffer_bytes: usize) -> World {
+        let (engine, storage) = open(base, buffer_bytes);
         World {
             engine,
-            version,
             broken: None,
             buffer_bytes,
             storage,
@@ -91,6 +87,18 @@ impl World {
             may_refuse_below: 0,
             unwritten_until: 0,
         }
+    }
+
+    /// Begins with storage in the row layout, whose versions in `History` can still be read.
+    fn from_row_layout(base: Arc<dyn KvEngine>, buffer_bytes: usize, random: &mut StdRng) -> World {
+        let mut world = World::new(Arc::new(MemoryEngine::new()), buffer_bytes);
+        while world.tau < 2 * RETENTION {
+            world.commit(random);
+        }
+        row_layout::store(&*base, &world.model, world.tau, world.journal.len() as u64);
+        world.reopen(base, random);
+        world.check_everything();
+        world
     }
 
     /// Delivers all transactions after `position`, in deliveries of random size.
@@ -285,7 +293,6 @@ impl World {
     fn reopen(&mut self, base: Arc<dyn KvEngine>, random: &mut StdRng) {
         self.pins.clear();
         (self.engine, self.storage) = open(base, self.buffer_bytes);
-        self.storage.follow_version(self.version.clone());
         let applied = self.storage.applied();
         let position = applied.positions.get(&JournalId(0)).map_or(0, |position| position.0);
         let exact = self.journal.partition_point(|one| one.tau_commit <= applied.watermark);
@@ -314,22 +321,21 @@ fn bulk_writes(random: &mut StdRng) -> Vec<DecidedWrite> {
     keys.iter().map(|key| write(key, is_put(key, random).then_some(&value))).collect()
 }
 
-/// Runs the first third of the operations at cluster version 2, and the others after an upgrade.
 fn run(engine: Arc<dyn KvEngine>, buffer_bytes: usize, operations: usize) {
     let mut random = StdRng::seed_from_u64(seed());
-    let mut world = World::new(engine, ClusterVersion::V2, buffer_bytes);
-    for operation in 0..operations {
-        if operation == operations / 3 {
-            world.version.advance(ClusterVersion::V3);
-        }
+    let mut world = World::from_row_layout(engine, buffer_bytes, &mut random);
+    let first = world.journal.len();
+    for _ in 0..operations {
         world.operation(&mut random);
     }
     world.pins.clear();
     world.collect();
     world.check_everything();
+    let mut history = KeyRange::all(Space::History).pairs(&*world.engine.view());
+    assert!(history.next().expect("reads").is_none(), "its versions have expired");
     let recent = world.journal.last().expect("there were commits").tau_commit;
     assert_eq!(world.storage.outcome(id_of(recent.0)).expect("reads"), Some(recent));
-    let old = world.journal[0].tau_commit;
+    let old = world.journal[first].tau_commit;
     assert_eq!(
         world.storage.outcome(id_of(old.0)).expect("reads"),
         None,
@@ -341,7 +347,7 @@ fn run(engine: Arc<dyn KvEngine>, buffer_bytes: usize, operations: usize) {
 fn storage_model_test_detects_injected_bugs() {
     for broken in [Broken::Collector, Broken::Pages] {
         let mut random = StdRng::seed_from_u64(seed());
-        let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, SMALL_BUFFER);
+        let mut world = World::new(Arc::new(MemoryEngine::new()), SMALL_BUFFER);
         world.broken = Some(broken);
         let compared = catch_unwind(AssertUnwindSafe(|| {
             (0..OPERATIONS).for_each(|_| world.operation(&mut random));
@@ -388,18 +394,16 @@ fn sstable_ingestion_matches_the_model_at_every_timestamp() {
 fn journal_replay_recovers_from_random_crashes() {
     let mut random = StdRng::seed_from_u64(seed());
     let mut engine = Arc::new(CrashEngine::new());
-    let mut world = World::new(engine.clone(), ClusterVersion::V2, 4 * SMALL_BUFFER);
+    let mut world = World::from_row_layout(engine.clone(), 4 * SMALL_BUFFER, &mut random);
     let operations = length(4_000, 20_000);
     for operation in 0..operations {
-        if operation == operations / 4 + 190 {
-            world.version.advance(ClusterVersion::V3);
-        }
         world.operation(&mut random);
         if random.random_bool(0.01) {
             let durable = world.storage.persist().expect("persists");
             assert_eq!(durable.watermark, world.last(), "a checkpoint has the buffered commits");
         }
-        if operation % 400 == 399 {
+        // The first crash comes while `History` has versions.
+        if operation % 400 == 39 {
             engine = Arc::new(engine.crashed(&mut random));
             world.reopen(engine.clone(), &mut random);
         }
@@ -443,12 +447,8 @@ fn journal_replay_recovers_from_torn_writes() {
     let open = |folder: &tempfile::TempDir| {
         Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"))
     };
-    let mut world = World::new(open(&folder), ClusterVersion::V2, SMALL_BUFFER);
-    let rounds = length(6, 16);
-    for round in 0..rounds {
-        if round == rounds * 3 / 8 {
-            world.version.advance(ClusterVersion::V3);
-        }
+    let mut world = World::from_row_layout(open(&folder), SMALL_BUFFER, &mut random);
+    for _ in 0..length(6, 16) {
         for operation in 0..300 {
             world.operation(&mut random);
             if operation == 150 {
@@ -464,16 +464,18 @@ fn journal_replay_recovers_from_torn_writes() {
 
 #[test]
 fn range_deletion_reclaims_disk_space() {
-    [ClusterVersion::V2, ClusterVersion::V3].into_iter().for_each(reclaims_deleted_range);
+    [false, true].into_iter().for_each(reclaims_deleted_range);
 }
 
-fn reclaims_deleted_range(version: ClusterVersion) {
+fn reclaims_deleted_range(has_pages: bool) {
     let folder = tempfile::tempdir().expect("a folder");
     let options = DiskOptions { ingest_writes: 1_000, reserve_bytes: 0, ..Default::default() };
-    let engine = Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
-    let engine = Arc::new(PagedEngine::open(engine, &PageOptions::default()).expect("opens"));
+    let mut engine: Arc<dyn KvEngine> =
+        Arc::new(DiskEngine::open(folder.path(), &options).expect("opens"));
+    if has_pages {
+        engine = Arc::new(PagedEngine::open(engine, &PageOptions::default()).expect("opens"));
+    }
     let storage = Storage::open(engine, short_retention(RETENTION)).expect("opens");
-    storage.follow_version(ActiveVersion::new(version));
     let apply = |tau, writes| {
         storage.apply(&delivery(vec![transaction(tau, writes)], tau, tau)).expect("applies")
     };
@@ -509,7 +511,7 @@ fn reclaims_deleted_range(version: ClusterVersion) {
 fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, LARGE_BUFFER);
+    let mut world = World::new(Arc::new(MemoryEngine::new()), LARGE_BUFFER);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..length(1_200, 3_000) {
@@ -556,7 +558,7 @@ fn ascending_scan_skips_tombstones_of_a_table_used_as_a_queue() {
 fn descending_scan_skips_tombstones_of_a_table_used_as_a_stack() {
     let key = |number: u32| [&b"index1"[..], &number.to_be_bytes()].concat();
     let mut random = StdRng::seed_from_u64(1);
-    let mut world = World::new(Arc::new(MemoryEngine::new()), ClusterVersion::V3, LARGE_BUFFER);
+    let mut world = World::new(Arc::new(MemoryEngine::new()), LARGE_BUFFER);
     let (start, end) = (b"index1".as_slice(), b"index2".as_slice());
     let mut next = 0_u32;
     for step in 0..1_000 {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use protocol::delivery::DeliverySink;
+use protocol::key::{OUTCOME_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::DecidedTransaction;
-use protocol::{ActiveVersion, ClusterVersion, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use storage::engine::{KeyRange, Space};
+use storage::engine::{KeyRange, Space, WriteBatch};
 use storage::{KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions};
 
 use crate::support::*;
@@ -16,12 +17,10 @@ const SECOND: u64 = 1_000_000_000;
 const START: u64 = 1_800_000_000 * SECOND;
 const RETENTION: u64 = 600 * SECOND;
 
-fn open(base: &Arc<MemoryEngine>, pages: &PageOptions, version: ClusterVersion) -> Arc<Storage> {
+fn open(base: &Arc<MemoryEngine>, pages: &PageOptions) -> Arc<Storage> {
     let engine = Arc::new(PagedEngine::open(base.clone(), pages).expect("opens"));
     let options = StorageOptions { outcome_retention_nanos: RETENTION, ..Default::default() };
-    let storage = Storage::open(engine, options).expect("opens");
-    storage.follow_version(ActiveVersion::new(version));
-    storage
+    open_storage(engine, options)
 }
 
 /// A commit at `tau` whose id has the time `created`.
@@ -32,39 +31,43 @@ fn commit(tau: u64, created: u64, random: &mut StdRng) -> DecidedTransaction {
 
 /// The commits arrive at 10,000 a second. `docs/operating/sizing.md` has these sizes.
 #[test]
-fn outcome_takes_fifteen_stored_bytes_from_cluster_version_5_on() {
+fn outcome_takes_fifteen_stored_bytes() {
     const COMMITS: u64 = 20_000;
-    let versions = [(ClusterVersion::V4, 35..54), (ClusterVersion::LATEST, 10..16)];
-    for (version, expected) in versions {
-        let (base, mut random) = (Arc::new(MemoryEngine::new()), StdRng::seed_from_u64(seed()));
-        let commits = Vec::from_iter((0..COMMITS).map(|number| {
-            let tau = START + number * 100_000 + random.random_range(0..100_000);
-            commit(tau, tau, &mut random)
-        }));
-        let storage = open(&base, &PageOptions::default(), version);
-        for (part, position) in commits.chunks(2_000).zip(1..) {
-            let watermark = part[part.len() - 1].tau_commit.0;
-            storage.apply(&delivery(part.to_vec(), watermark, position)).expect("applies");
-        }
-        storage.persist().expect("persists");
-        let (mut pairs, mut bytes) = (KeyRange::all(Space::Pages).pairs(base.view().as_ref()), 0);
-        while let Some((key, value)) = pairs.next().expect("reads") {
-            bytes += (key.len() + value.len()) as u64;
-        }
-        assert!(expected.contains(&(bytes / COMMITS)), "{bytes} bytes at version {version}");
-        let storage = open(&base, &PageOptions::default(), version);
-        for DecidedTransaction { id, tau_commit, .. } in &commits {
-            assert_eq!(storage.outcome(*id).expect("reads"), Some(*tau_commit));
-        }
+    let (base, mut random) = (Arc::new(MemoryEngine::new()), StdRng::seed_from_u64(seed()));
+    let commits = Vec::from_iter((0..COMMITS).map(|number| {
+        let tau = START + number * 100_000 + random.random_range(0..100_000);
+        commit(tau, tau, &mut random)
+    }));
+    let storage = open(&base, &PageOptions::default());
+    for (part, position) in commits.chunks(2_000).zip(1..) {
+        let watermark = part[part.len() - 1].tau_commit.0;
+        storage.apply(&delivery(part.to_vec(), watermark, position)).expect("applies");
+    }
+    storage.persist().expect("persists");
+    let (mut pairs, mut bytes) = (KeyRange::all(Space::Pages).pairs(base.view().as_ref()), 0);
+    while let Some((key, value)) = pairs.next().expect("reads") {
+        bytes += (key.len() + value.len()) as u64;
+    }
+    assert!((10..16).contains(&(bytes / COMMITS)), "{bytes} bytes");
+    let storage = open(&base, &PageOptions::default());
+    for DecidedTransaction { id, tau_commit, .. } in &commits {
+        assert_eq!(storage.outcome(*id).expect("reads"), Some(*tau_commit));
     }
 }
 
-/// Some ids are far older or newer than their commits. Storage is upgraded, and reopened now and then.
+/// Some ids are far older or newer than their commits. Storage is reopened now and then.
 #[test]
 fn outcome_is_kept_for_its_retention_and_then_removed_whatever_time_its_id_has() {
     let (base, mut random) = (Arc::new(MemoryEngine::new()), StdRng::seed_from_u64(seed()));
-    let mut storage = open(&base, &PageOptions::tiny(), ClusterVersion::V4);
-    let (mut tau, mut all) = (START, Vec::<(TransactionId, u64)>::new());
+    // The queue may also list an id that has the time of its commit.
+    let (listed, mut batch) = (commit(START, START, &mut random).id, WriteBatch::new());
+    let key = [&prefix(OUTCOME_TABLE, PRIMARY_INDEX)[..], listed.0.as_bytes()].concat();
+    batch.put(Space::Outcomes, &key, &[&START.to_be_bytes()]);
+    let key = [&START.to_be_bytes()[..], &[0; 4]].concat();
+    batch.put(Space::OutcomeTimes, &key, &[listed.0.as_bytes()]);
+    base.write(&batch).expect("writes");
+    let mut storage = open(&base, &PageOptions::tiny());
+    let (mut tau, mut all) = (START, vec![(listed, START)]);
     for round in 1..=60 {
         let commits = Vec::from_iter((0..20).map(|_| {
             tau += random.random_range(1..4 * SECOND);
@@ -76,7 +79,7 @@ fn outcome_is_kept_for_its_retention_and_then_removed_whatever_time_its_id_has()
         storage.collect(u64::MAX).expect("collects");
         if round % 10 == 0 {
             storage.persist().expect("persists");
-            storage = open(&base, &PageOptions::tiny(), ClusterVersion::LATEST);
+            storage = open(&base, &PageOptions::tiny());
         }
         for (id, committed) in &all {
             let (found, age) = (storage.outcome(*id).expect("reads"), tau - committed);

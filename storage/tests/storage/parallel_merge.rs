@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use storage::engine::{KeyRange, Space};
 use storage::{KvEngine, MemoryEngine, PageOptions, PagedEngine, Storage, StorageOptions};
 
-use crate::support::{delivery, open_upgraded, seed, transaction, write};
+use crate::support::{delivery, open_storage, seed, transaction, write};
 
 struct Node {
     base: Arc<MemoryEngine>,
@@ -27,7 +27,7 @@ fn nodes(pages: &PageOptions) -> [Node; 2] {
         let base = Arc::new(MemoryEngine::default());
         let engine = Arc::new(PagedEngine::open(base.clone(), &pages).expect("opens"));
         let options = StorageOptions { buffer_bytes: 64 << 20, ..StorageOptions::default() };
-        let storage = open_upgraded(engine.clone(), options);
+        let storage = open_storage(engine.clone(), options);
         while storage.compact().expect("converts") {}
         Node { base, engine, storage }
     })

@@ -12,7 +12,7 @@ use protocol::delivery::DeliverySink;
 use protocol::key::prefix;
 use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanCursor, ScanRequest, StoredRow};
-use protocol::{ClusterVersion, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use storage::engine::{KvView, Pairs, Space, WriteBatch};
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use storage::{
@@ -93,7 +93,7 @@ fn write_all(storage: &Storage, tau: u64) {
 
 fn loaded() -> (Arc<Counting>, Arc<Storage>) {
     let engine = Arc::new(Counting::default());
-    let storage = open_upgraded(engine.clone(), short_retention(1_000));
+    let storage = open_storage(engine.clone(), short_retention(1_000));
     write_all(&storage, 10);
     (engine, storage)
 }
@@ -143,7 +143,7 @@ fn released_scan_resumes_at_its_snapshot_after_garbage_collection() {
 
 #[test]
 fn batch_of_wide_rows_is_bounded_in_bytes() {
-    let storage = open_upgraded(Arc::new(Counting::default()), short_retention(1_000));
+    let storage = open_storage(Arc::new(Counting::default()), short_retention(1_000));
     let writes = (0..20).map(|row| write(&key(row), Some(&vec![7; 1 << 20]))).collect();
     storage.apply(&delivery(vec![transaction(10, writes)], 10, 10)).expect("applies");
     let (mut cursor, mut rows) = (open(&*storage, Direction::Ascending), Vec::new());
@@ -182,10 +182,6 @@ struct Other(Arc<Storage>);
 impl Replicas for Other {
     fn holders(&self, _: u64) -> Vec<(u32, SlotSet)> {
         vec![(1, SlotSet::ALL)]
-    }
-
-    fn version(&self) -> ClusterVersion {
-        ClusterVersion::V3
     }
 
     fn ask(

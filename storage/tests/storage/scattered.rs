@@ -14,7 +14,7 @@ use protocol::slots::SlotSet;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::storage_shard::StorageShard;
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
+use protocol::{JournalId, TableId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
@@ -32,7 +32,6 @@ const COMMITS: u64 = 10;
 struct Unreliable {
     replicas: Vec<Arc<Storage>>,
     state: Mutex<(StdRng, u32)>,
-    version: ClusterVersion,
 }
 
 impl Replicas for Unreliable {
@@ -43,10 +42,6 @@ impl Replicas for Unreliable {
         *failing = holders.choose(random).expect("some").0;
         holders.shuffle(random);
         holders
-    }
-
-    fn version(&self) -> ClusterVersion {
-        self.version
     }
 
     fn ask(
@@ -98,11 +93,7 @@ fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
 
 /// Creates one full replica, and one replica for each storage shard in `shares`. The shard replicas
 /// are copied from the full replica after it has applied half of the test's commits.
-fn world(
-    random: &mut StdRng,
-    shares: &[&str],
-    version: ClusterVersion,
-) -> (Arc<Storage>, Scattered) {
+fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
     let whole =
         Storage::open(Arc::new(MemoryEngine::default()), StorageOptions::default()).expect("opens");
     (1..=COMMITS / 2).for_each(|tau| whole.apply(&commit(random, tau)).expect("applied"));
@@ -120,7 +111,7 @@ fn world(
         assert!(matches!(read(&**replica, everything()), Err(ReadError::NotHeld)));
     }
     let state = Mutex::new((StdRng::from_rng(random), 0));
-    (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state, version }) })
+    (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state }) })
 }
 
 fn everything() -> ScanRequest {
@@ -143,8 +134,7 @@ fn read(storage: &dyn ReadStorage, request: ScanRequest) -> Result<Vec<StoredRow
 fn sharded_reads_equal_local_reads_despite_failures() {
     for seed in 0..4 {
         let random = &mut StdRng::seed_from_u64(seed);
-        let version = [ClusterVersion::V2, ClusterVersion::V3][seed as usize % 2];
-        let (whole, scattered) = world(random, &SHARES, version);
+        let (whole, scattered) = world(random, &SHARES);
         for _ in 0..30 {
             let tau = Timestamp(random.random_range(1..=COMMITS));
             let mut ends = [key(random), key(random)];
@@ -170,7 +160,7 @@ fn sharded_reads_equal_local_reads_despite_failures() {
 #[test]
 fn sharded_replicas_tell_which_keys_were_written_after_a_timestamp() {
     let random = &mut StdRng::seed_from_u64(0);
-    let (whole, scattered) = world(random, &SHARES, ClusterVersion::LATEST);
+    let (whole, scattered) = world(random, &SHARES);
     let keys: Vec<Bytes> = (0..1_500).map(|_| key(random)).collect();
     let (since, tau) = (Timestamp(COMMITS - 2), Timestamp(COMMITS));
     let written = scattered.written_after(&keys, since, tau).expect("one is left");
@@ -182,10 +172,11 @@ fn sharded_replicas_tell_which_keys_were_written_after_a_timestamp() {
 
 #[test]
 fn unavailable_storage_shard_fails_the_read() {
-    let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2], ClusterVersion::V2);
+    let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
     assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
     let foreign = ReplicaRequest::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
-    assert!(scattered.here.find(Timestamp(1), foreign).is_err());
+    let answer = scattered.here.find(Timestamp(1), foreign);
+    assert!(matches!(answer, Ok(ReplicaResponse::NotHeld { .. })), "{answer:?}");
 }
 
 /// Three fake replicas. Replica 0 stores all rows, but answers only after some timeouts; the `u32`
@@ -196,10 +187,6 @@ impl Replicas for LateOrDead {
     fn holders(&self, _seed: u64) -> Vec<(u32, SlotSet)> {
         let slots = |share: &str| share.parse::<StorageShard>().expect("a share").into();
         (0..).zip(["1/1", "1/2", "2/2"].map(slots)).collect()
-    }
-
-    fn version(&self) -> ClusterVersion {
-        ClusterVersion::V2
     }
 
     fn ask(
@@ -221,7 +208,7 @@ impl Replicas for LateOrDead {
 
 #[test]
 fn slow_replica_is_retried_when_the_others_are_down() {
-    let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1], ClusterVersion::V2);
+    let (whole, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..1]);
     let read_with_late = |times| {
         let replicas = Arc::new(LateOrDead(whole.clone(), Mutex::new(times)));
         read(&Scattered { here: scattered.here.clone(), replicas }, everything()).ok()
@@ -257,10 +244,6 @@ impl Replicas for Counted {
 
     fn watermark_of(&self, _node: u32) -> Option<Timestamp> {
         Some(self.0.watermark())
-    }
-
-    fn version(&self) -> ClusterVersion {
-        ClusterVersion::LATEST
     }
 
     fn ask(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::delivery::DeliverySink;
 use protocol::key::{DESCRIPTOR_TABLE, SLOT_TABLE, prefix, range_deletion_key, table_of};
 use protocol::storage::{Direction, ReadError, ReadStorage};
-use protocol::{ActiveVersion, ClusterVersion, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use storage::copy::copy_in;
 use storage::engine::{KeyRange, Space};
 use storage::{KvEngine, MemoryEngine, SlotNeeds, Storage};
@@ -37,16 +37,15 @@ struct Node {
 
 impl Node {
     /// Tables that are not held can be read for 100 nanoseconds.
-    fn open(engine: Arc<dyn KvEngine>, version: ClusterVersion) -> Node {
+    fn open(engine: Arc<dyn KvEngine>) -> Node {
         let storage = Storage::open(engine.clone(), short_retention(40)).expect("opens");
-        storage.follow_version(ActiveVersion::new(version));
         storage.release_tables_with(SlotNeeds { all_tables_nanos: 60, held_tables });
         Node { engine, storage }
     }
 
     /// A slot stalls at 5. The descriptor that names `HELD` is deleted just after that.
-    fn stalled(version: ClusterVersion) -> Node {
-        let node = Node::open(tiny_pages(Arc::new(MemoryEngine::new())), version);
+    fn stalled() -> Node {
+        let node = Node::open(tiny_pages(Arc::new(MemoryEngine::new())));
         node.commit(1, &[(key(DESCRIPTOR_TABLE, 0), Some(key(HELD, 0)))]);
         node.commit(5, &[(key(SLOT_TABLE, 0), Some(5_u64.to_be_bytes().to_vec()))]);
         node.commit(6, &[(key(DESCRIPTOR_TABLE, 0), None), (key(DROPPED, 0), Some(vec![1]))]);
@@ -105,7 +104,7 @@ impl Node {
 
 #[test]
 fn stalled_slot_holds_only_its_tables_also_after_a_restart_and_in_a_copy() {
-    let node = Node::stalled(ClusterVersion::LATEST);
+    let node = Node::stalled();
     node.run(10..=1_000);
     let (versions, held) = (node.versions(OTHER), node.versions(HELD));
     assert!(versions < 40 && held > 290 && node.versions(DROPPED) == 0, "{versions}, {held}");
@@ -114,7 +113,7 @@ fn stalled_slot_holds_only_its_tables_also_after_a_restart_and_in_a_copy() {
         copy_in(&*engine, &chunk).expect("stored");
     }
     for engine in [node.engine.clone(), engine as Arc<dyn KvEngine>] {
-        let node = Node::open(engine, ClusterVersion::LATEST);
+        let node = Node::open(engine);
         assert_eq!([node.oldest(HELD), node.oldest(OTHER)], [10, 900]);
         node.run(1_010..=2_000);
         assert_eq!([node.oldest(HELD), node.oldest(OTHER)], [10, 1_900]);
@@ -124,7 +123,7 @@ fn stalled_slot_holds_only_its_tables_also_after_a_restart_and_in_a_copy() {
 
 #[test]
 fn table_is_held_by_a_pin_and_from_its_publication_on() {
-    let node = Node::stalled(ClusterVersion::LATEST);
+    let node = Node::stalled();
     let pin = node.storage.pin_snapshot(Timestamp(200));
     node.run(10..=500);
     assert_eq!(node.oldest(OTHER), 200);
@@ -140,11 +139,9 @@ fn table_is_held_by_a_pin_and_from_its_publication_on() {
 }
 
 #[test]
-fn slot_holds_all_tables_at_version_5_and_if_a_descriptor_is_unreadable() {
-    let [old, unreadable] = [ClusterVersion(5), ClusterVersion::LATEST].map(Node::stalled);
-    unreadable.commit(8, &[(key(DESCRIPTOR_TABLE, 1), Some(Vec::new()))]);
-    for node in [old, unreadable] {
-        node.run(10..=500);
-        assert_eq!(node.oldest(OTHER), 10);
-    }
+fn slot_holds_all_tables_if_a_descriptor_is_unreadable() {
+    let node = Node::stalled();
+    node.commit(8, &[(key(DESCRIPTOR_TABLE, 1), Some(Vec::new()))]);
+    node.run(10..=500);
+    assert_eq!(node.oldest(OTHER), 10);
 }

@@ -129,6 +129,7 @@ impl ProgressDisplay {
 
 pub fn open_engine(folder: &Path) -> Result<DiskEngine, Exit> {
     let options = DiskOptions { cache_bytes: 16 << 20, open_files: 64, ..DiskOptions::default() };
+    migration::storage_log::convert(folder).map_err(archive::Error::from)?;
     Ok(DiskEngine::open(folder, &options).map_err(archive::Error::from)?)
 }
 

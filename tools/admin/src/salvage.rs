@@ -74,7 +74,9 @@ fn survey(storage: &Storage, repair: &Repair<'_>) -> Result<(), EngineError> {
 
 /// Returns whether there were any. Storage does not open with them.
 fn give_up_misplaced_blocks(path: &Path) -> Result<bool, Exit> {
-    let Some(blocks) = MisplacedBlocks::find(&path.join("storage")).map_err(refused)? else {
+    let folder = path.join("storage");
+    migration::storage_log::convert(&folder).map_err(refused)?;
+    let Some(blocks) = MisplacedBlocks::find(&folder).map_err(refused)? else {
         return Ok(false);
     };
     let warning = match blocks.are_located() {

@@ -45,8 +45,8 @@ pub fn change(tau: Timestamp, lead: u64) -> Lsn {
 
 /// The lead of a transaction's first change, if there are at most `most`.
 pub fn first_lead(most: u64, has_counters: bool) -> u64 {
-    // Earlier releases gave these changes the leads up to `most`. An offset that a consumer stored
-    // then must not name a later change, so the two ranges do not overlap.
+    // A consumer's stored offset may name one of these changes by a lead of up to `most`. It must
+    // not name a later change, so the two ranges do not overlap.
     let lead = if has_counters { 2 * COUNTER_LEADS + 2 * most } else { most };
     lead.min(MAXIMUM_LEAD / 2)
 }
@@ -59,7 +59,7 @@ pub fn counter_lead(key: &[u8]) -> u64 {
 
 /// Whether a transaction of at most `most` changes can give its increments these leads. They must
 /// differ, because a consumer may resume after an LSN. They must also be above the leads up to
-/// `most`, which an offset of an earlier release may name.
+/// `most`, which a consumer's stored offset may name.
 pub fn allows_counter_leads(mut leads: impl Iterator<Item = u64>, most: u64) -> bool {
     let mut seen = std::collections::HashSet::new();
     most < COUNTER_LEADS && leads.all(|lead| seen.insert(lead)) && !seen.is_empty()

@@ -5,8 +5,8 @@
 //!                      its progress, its feed times
 //! ```
 //!
-//! Releases before cluster version 4 ignore the progress, and drop it when they write the row. The
-//! feed times are left out unless a change of primary has made them differ from the timestamp.
+//! A row may lack the progress. The feed times are left out unless a change of primary has made
+//! them differ from the timestamp.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ use uuid::Uuid;
 use crate::lsn::MAXIMUM_LEAD;
 
 const FORMAT: u8 = 1;
-/// Releases that store no [`Progress`] dated a change as far back as its transaction's start.
-const EARLIER_RELEASES_LEAD: u64 = 24 * 3_600 * 1_000_000_000;
+/// For a slot without [`Progress`], a change may be dated as far back as its transaction's start.
+const LEAD_WITHOUT_PROGRESS: u64 = 24 * 3_600 * 1_000_000_000;
 
 /// Identifies the commits of one cluster during one term as the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,7 +193,7 @@ pub fn decode(row: &[u8]) -> SqlResult<Slot> {
     let read = |body| {
         let (slot, rest): (Slot, _) = postcard::take_from_bytes(body).ok()?;
         let confirmed = slot.position.watermark;
-        let restart = confirmed.minus_nanos(EARLIER_RELEASES_LEAD);
+        let restart = confirmed.minus_nanos(LEAD_WITHOUT_PROGRESS);
         let (progress, rest) = match rest.is_empty() {
             true => (Progress { restart, ..Progress::at(confirmed) }, rest),
             false => postcard::take_from_bytes(rest).ok()?,

@@ -41,8 +41,7 @@ pub struct Sweep<'a> {
     pub now: Timestamp,
     pub lease: Duration,
     pub limits: SlotLimits,
-    /// `None` at a cluster version at which slots do not survive a change of primary.
-    pub lineage: Option<Lineage>,
+    pub lineage: Lineage,
     /// Whether this node has a session with the given process id.
     pub is_alive: &'a (dyn Fn(i32) -> bool + Sync),
 }
@@ -71,11 +70,9 @@ impl Sweep<'_> {
         let (position, SlotLimits { history, max_age, is_space_low, .. }) =
             (&slot.position, &self.limits);
         let (confirmed, epoch) = (slot.progress.confirmed, position.history.epoch);
-        // A node that has just started may not know the newest epoch yet.
-        let is_outdated = self.lineage.is_none() && epoch < history.epoch;
-        if position.history.cluster != history.cluster || is_outdated {
+        if position.history.cluster != history.cluster {
             Some(Invalidation::OtherHistory)
-        } else if self.lineage.iter().any(|terms| terms.lost_after(confirmed, epoch).is_some()) {
+        } else if self.lineage.lost_after(confirmed, epoch).is_some() {
             Some(Invalidation::LostTransactions)
         } else if self.limits.is_trimmed(position) {
             Some(Invalidation::Size)
@@ -97,12 +94,13 @@ mod tests {
 
     fn slot(owner: Option<(u32, i32, i64)>) -> Slot {
         let journals = [(JournalId(0), Position(5))].into();
+        let history = History { epoch: 1, ..History::default() };
         Slot {
             name: "s".to_owned(),
             plugin: Plugin::PgOutput,
             database: 5,
             is_temporary: false,
-            position: CommitPosition { history: History::default(), watermark: NOW, journals },
+            position: CommitPosition { history, watermark: NOW, journals },
             owner: owner.map(|(node, process_id, seconds_left)| {
                 let lease_until = micros_of(NOW) + seconds_left * 1_000_000;
                 Owner { node, process_id, token: 1, lease_until, sender: None }
@@ -117,7 +115,7 @@ mod tests {
     fn sweep() -> Sweep<'static> {
         let limits = SlotLimits { max_age: Duration::from_secs(60), ..SlotLimits::default() };
         let is_alive = &|process_id| process_id == 7;
-        Sweep { node: 1, now: NOW, lease: LEASE, limits, lineage: None, is_alive }
+        Sweep { node: 1, now: NOW, lease: LEASE, limits, lineage: Lineage::default(), is_alive }
     }
 
     #[test]
@@ -146,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn slot_sweep_invalidates_by_size_age_and_epoch() {
+    fn slot_sweep_invalidates_by_size_age_and_cluster() {
         let verdict = |change: fn(&mut Sweep<'_>)| {
             let mut sweep = sweep();
             change(&mut sweep);
@@ -157,6 +155,7 @@ mod tests {
         assert_eq!(size, Some(Invalidation::Size));
         let age = verdict(|one| one.now = NOW.plus_nanos(61_000_000_000));
         assert_eq!(age, Some(Invalidation::Age));
-        assert_eq!(verdict(|one| one.limits.history.epoch = 1), Some(Invalidation::OtherHistory));
+        let other = verdict(|one| one.limits.history.cluster = uuid::Uuid::max());
+        assert_eq!(other, Some(Invalidation::OtherHistory));
     }
 }

@@ -15,11 +15,11 @@
 //! One check is added further down. A standby's write fence reads a row at the snapshot and adds the
 //! check that covers the time since, for these requests and for the node's own.
 
+use protocol::TableId;
 use protocol::key::{FIRST_TEMPORARY_TABLE, FIRST_USER_TABLE, table_of};
 use protocol::run::RunWrite;
 use protocol::storage::ReadStorage;
 use protocol::transaction::{Check, CommitRequest, SchemaUse};
-use protocol::{ClusterVersion, Feature, TableId};
 use smallvec::SmallVec;
 
 use crate::outcome::{Undecided, records};
@@ -55,16 +55,11 @@ pub fn for_transaction(request: &mut CommitRequest, additions: Additions<'_>) {
 pub(crate) fn for_attempt(
     request: &mut CommitRequest,
     storage: &dyn ReadStorage,
-    version: ClusterVersion,
 ) -> SmallVec<TableId, 8> {
-    if version.has(Feature::LockLog)
-        && let Some(write) = lock_log::write_of(request)
-    {
+    if let Some(write) = lock_log::write_of(request) {
         request.writes.insert(&write);
     }
-    if version.has(Feature::PreviousDefinitions)
-        && let Some(write) = previous_definitions::write_of(request, storage)
-    {
+    if let Some(write) = previous_definitions::write_of(request, storage) {
         request.writes.insert(&write);
     }
     // A commit that stages or resolves blocks, or inserts rows in place, changes no query result.

@@ -10,7 +10,7 @@ use protocol::journal::BoxFuture;
 use protocol::key::{JOB_TABLE, table_of};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{CommitRequest, Refusal, TransactionStatus, Write};
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use runtime::Clock;
 use types::SqlResult;
 
@@ -189,10 +189,6 @@ impl Committer {
 
     pub(crate) fn new_id(&self) -> TransactionId {
         new_commit_id(self.clock.now().latest)
-    }
-
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.node.cluster_version().has(feature)
     }
 
     /// The time of day, in microseconds since 2000-01-01 UTC.

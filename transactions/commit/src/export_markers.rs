@@ -1,5 +1,5 @@
 //! Markers are extra writes in a commit. They give information to the tool that exports the commits
-//! lost in a failover and to logical decoding. They are written from cluster version 3 on.
+//! lost in a failover and to logical decoding.
 //!
 //! A marker is the deletion of a key that never has a row, so only the journal keeps it. It is
 //! neither replicated nor archived.

@@ -95,9 +95,7 @@ pub fn visit<E: From<ReadError>>(
             for claim in Claim::decode_all(row.value)? {
                 let lock = match claim.class {
                     Some(class) if is_lock(class) => Lock::Key(claim),
-                    // Skip entries that are not locks. Nodes of release 0.2.0 write such entries:
-                    // when they reserve sequence values, they also log the reservation's read
-                    // check.
+                    // A stored row may also have the read check of a sequence's reservation.
                     Some(_) => continue,
                     None => Lock::Definition(table_of(&claim.key).ok_or_else(corrupt)?),
                 };

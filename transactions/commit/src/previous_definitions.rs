@@ -23,7 +23,7 @@ const MAXIMUM_BYTES: usize = 1 << 20;
 pub type Definitions = Vec<(Bytes, Option<Bytes>)>;
 
 /// If `request` writes descriptors, returns a system row that holds their previous values. This
-/// applies from cluster version 3 on, and only in a cluster that has had a standby.
+/// applies only in a cluster that has had a standby.
 ///
 /// Descriptor writes are checked for conflicts, so if the request commits, the values read here are
 /// exactly the ones that it replaces.

@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::Timestamp;
 use protocol::key::{SystemIndex, is_temporary, prefix_end, range_deletion_key};
 use protocol::storage::{Direction, ReadError, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass, Outcome, Write};
-use protocol::{Feature, Timestamp};
 
 use crate::staged::abandoned::finish_decided;
 use crate::{Committer, Mutation, request_at};
@@ -42,7 +42,7 @@ pub async fn remove(committer: &Arc<Committer>, prefix: &[u8], mut tau: Timestam
         let Ok((mut writes, is_full)) = deletions(committer, scan) else { return false };
         let Some(last) = writes.last() else { return true };
         start = [&last.key[..], &[0]].concat().into();
-        if is_full && !is_temporary(prefix) && committer.has(Feature::RangeTombstones) {
+        if is_full && !is_temporary(prefix) {
             // The range is large, so delete all of it with one range tombstone. If a tombstone was
             // already written, retry later instead: the remaining rows come from a large
             // transaction that is still moving its staged writes to the table.

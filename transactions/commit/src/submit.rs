@@ -352,7 +352,6 @@ mod tests {
         assert!(result.is_err() && attempts.len() == 1);
     }
 
-    /// The encoding is that of cluster version 1.
     #[test]
     fn disk_full_refusal_encoding_is_backward_compatible() {
         let encode = |refusal: &Refusal| postcard::to_vec(refusal).expect("plain data");

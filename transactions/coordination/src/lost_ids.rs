@@ -15,8 +15,8 @@
 //! waits. Node 2's job worker finds the row, and advances the other 2,000. The `nextval` then
 //! returns a value beyond the skip.
 //!
-//! The row is archived and replicated, so a successor finishes the skip too. Earlier releases never
-//! read it, so it needs no cluster version.
+//! The row is archived and replicated, so a successor finishes the skip too. Nodes that do not
+//! know the row never read it, so it needs no `Feature`.
 //!
 //! Upholds: Q1
 

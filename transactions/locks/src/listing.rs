@@ -1,7 +1,7 @@
 //! Converts between the two listings of waits.
 //!
 //! A [`Queue`] names each session once, so its size is linear. An [`Entry`] names all blockers of one
-//! waiter, which is what `pg_blocking_pids` shows, and all that nodes before cluster version 6 report.
+//! waiter, which is what `pg_blocking_pids` shows.
 
 use std::collections::BTreeMap;
 

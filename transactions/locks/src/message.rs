@@ -114,8 +114,7 @@ pub struct Choice {
     pub candidates: Vec<RowLock>,
     pub count: usize,
     pub since: Timestamp,
-    /// Whether a node before cluster version 6 may delay the reply if all candidates are busy and one
-    /// of their holders is committing. Later nodes always wait for commits that may be acknowledged.
+    /// Ignored: a choice always waits for the commits that may be acknowledged.
     pub awaits_commits: bool,
 }
 
@@ -146,7 +145,7 @@ pub struct Ticket {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Between nodes, the reply to a queued request is delayed for a short time.
+    /// A lock table gets this only for a request that cannot queue; see `Enqueue`.
     Acquire(Acquire),
     /// Releases the locks that session `owner` took with the requests numbered in `sequences`, and
     /// cancels a waiting request in that range. No commit made under these locks has a timestamp
@@ -161,7 +160,7 @@ pub enum Request {
     List {
         with_tables: bool,
     },
-    /// Replaces the row locks of a shard that the receiver is about to lead. Needs cluster version 3.
+    /// Replaces the row locks of a shard that the receiver is about to lead.
     Import {
         shard: ShardId,
         rows: RowLocks,
@@ -174,19 +173,18 @@ pub enum Request {
         horizon: Timestamp,
         hops: u8,
     },
-    /// Locks the key of an [announcement](crate::announcement). Needs cluster version 4.
+    /// Locks the key of an [announcement](crate::announcement).
     Announce(Acquire),
     /// Takes row locks without waiting. Each lock table takes all of its part, or none. If a lock is
     /// busy, [`Grant::granted`] is its position. The answer is [`Response::Announced`], because some of
-    /// the locks may be announcements. Needs `Feature::StatementLocks`.
+    /// the locks may be announcements.
     AcquireAll {
         owner: Owner,
         locks: Vec<RowLock>,
     },
-    /// Needs `Feature::StatementLocks`.
     Choose(Choice),
     /// Releases the locks with sequence numbers below `before` as soon as the receiver learns that
-    /// the transaction `id` has committed. Needs `Feature::ReleaseWithCommit`.
+    /// the transaction `id` has committed.
     ReleaseWithCommit {
         owner: Owner,
         before: u64,
@@ -195,9 +193,8 @@ pub enum Request {
     /// Asks the session's own node whether the leader of this key, or else the request's target, is
     /// in another region. It is never sent to another node.
     Locate(Option<Bytes>),
-    /// Like `Acquire`, but the reply is never delayed by a queue. If the request
-    /// [is waiting](Grant::is_waiting), a `Wake` follows. This variant and the next four need
-    /// `Feature::WokenWaiters`.
+    /// Like `Acquire`, but the request may queue. If it [is waiting](Grant::is_waiting), a `Wake`
+    /// follows.
     Enqueue {
         request: Acquire,
         ticket: Ticket,

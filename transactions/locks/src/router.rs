@@ -28,7 +28,6 @@ use tokio::sync::{Semaphore, watch};
 
 pub use self::handover::{CopiedLocks, Departing};
 use self::wakes::Waiters;
-use crate::listing;
 use crate::message::{Acquire, Grant, Request, Response, Status, Wait};
 use crate::server::Server;
 
@@ -60,9 +59,6 @@ pub trait Network: Send + Sync {
 
     /// Whether `node` is in another region than this one.
     fn is_distant(&self, node: u32) -> bool;
-
-    /// Whether the cluster has `Feature::WokenWaiters`.
-    fn wakes_waiters(&self) -> bool;
 
     /// Runs [`NodeRouter::serve`] on another node. Resolves within a bounded time.
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>>;
@@ -203,11 +199,6 @@ impl NodeRouter {
         }
     }
 
-    /// Whether `node` knows the requests of `Feature::WokenWaiters`.
-    fn wakes_waiters(&self, node: u32) -> bool {
-        node == self.network.own_node() || self.network.wakes_waiters()
-    }
-
     async fn send(&self, node: u32, request: Request) -> Option<Response> {
         match request {
             request if node == self.network.own_node() => Some(self.serve(request).await),
@@ -295,27 +286,20 @@ impl NodeRouter {
 
     /// The wait queues of all nodes that answer.
     async fn list_queues(&self) -> Response {
-        let calls =
-            self.network.nodes(false).into_iter().map(|node| match self.wakes_waiters(node) {
-                true => self.send(node, Request::ListQueues),
-                false => self.send(node, Request::List { with_tables: false }),
-            });
-        let (mut queues, mut entries) = (Vec::new(), Vec::new());
+        let nodes = self.network.nodes(false);
+        let calls = nodes.into_iter().map(|node| self.send(node, Request::ListQueues));
+        let mut queues = Vec::new();
         for response in join_all(calls).await {
-            match response {
-                Some(Response::Queues(of_node)) => queues.extend(of_node),
-                Some(Response::Entries(of_node)) => entries.extend(of_node),
-                _ => {}
+            if let Some(Response::Queues(of_node)) = response {
+                queues.extend(of_node);
             }
         }
-        listing::add_entries(&mut queues, &entries);
         Response::Queues(queues)
     }
 
     /// Sends a lock request to `node`. Returns `None` if the locks have moved to another leader.
     async fn ask(&self, node: u32, request: Acquire) -> Option<Grant> {
-        let differs = request.wait.may_queue() || request.mode.is_on_all_nodes();
-        let response = match differs && self.wakes_waiters(node) {
+        let response = match request.wait.may_queue() || request.mode.is_on_all_nodes() {
             true => Box::pin(self.enqueue(node, request)).await,
             false => self.send(node, Request::Acquire(request)).await,
         };
@@ -424,8 +408,7 @@ impl NodeRouter {
         request.keys.truncate(1);
         let (nodes, mut horizon) = (self.network.nodes(true), Timestamp::ZERO);
         let mut remaining = &nodes[..];
-        let can_give_back = self.network.wakes_waiters();
-        if request.wait == Wait::No && nodes.len() > 1 && can_give_back {
+        if request.wait == Wait::No && nodes.len() > 1 {
             targets.extend(nodes.iter().copied().map(Target::Node));
             let grants = Box::pin(self.try_everywhere(&nodes, &request)).await;
             horizon = grants.iter().map(|grant| grant.horizon).max().unwrap_or_default();
@@ -439,7 +422,7 @@ impl NodeRouter {
             }
             let grant = self.ask(*node, request.clone()).await.unwrap_or(Grant::UNAVAILABLE);
             // If this node has restarted, the request has lost its lock here but kept the later ones.
-            if matches!(grant.status, Status::Queued(..)) && can_give_back {
+            if matches!(grant.status, Status::Queued(..)) {
                 Box::pin(self.give_back(&remaining[position + 1..], &request)).await;
             }
             if is_refusal(&grant) {

@@ -24,9 +24,8 @@ use crate::table::{Arrival, LockTable, RowLocks};
 
 /// How often leases are renewed and checked.
 pub const TICK: Duration = Duration::from_secs(1);
-/// How long the server holds a queued request of a node that cannot be woken, before cluster version 6.
-/// That node then repeats the request.
-const POLL: Duration = Duration::from_millis(250);
+/// The least time for which an optional wait waits for one holder.
+const PATIENCE_MIN: Duration = Duration::from_millis(250);
 /// The longest time that a request which does not queue waits for the commit of a lock's holder.
 const COMMIT_WAIT: Duration = Duration::from_millis(500);
 const MAXIMUM_BYTES: usize = 256 << 20;
@@ -237,17 +236,9 @@ impl Server {
 
     /// Acquires the requested locks. If the first is busy and the request queues, also returns the
     /// wait. One request waits for at most one key, because `lock_timeout` applies to each separately.
-    pub(crate) async fn enqueue(
+    pub(crate) async fn acquire(
         &self,
         request: &Acquire,
-    ) -> Option<(Grant, Option<PendingRequest>)> {
-        self.begin(request, true).await
-    }
-
-    async fn begin(
-        &self,
-        request: &Acquire,
-        refuses_released: bool,
     ) -> Option<(Grant, Option<PendingRequest>)> {
         let Acquire { owner, sequence, mode, wait, since, check_at, .. } = *request;
         if !mode.is_for_table() {
@@ -255,7 +246,7 @@ impl Server {
             self.pass_commits(owner, wait.may_queue(), wanted).await;
         }
         let mut state = self.state.lock();
-        if refuses_released && state.released.includes_any(owner, [sequence]) {
+        if state.released.includes_any(owner, [sequence]) {
             return Some((Grant::UNAVAILABLE, None));
         }
         let queued = state.acquire(request)?;
@@ -264,7 +255,7 @@ impl Server {
             let (waker, answer) = oneshot::channel();
             state.wakers.insert(owner, (request.clone(), waker));
             let micros = u64::try_from(check_at.saturating_sub(since)).unwrap_or(0);
-            let patience = Some(Duration::from_micros(micros).max(POLL));
+            let patience = Some(Duration::from_micros(micros).max(PATIENCE_MIN));
             let patience = patience.filter(|_| wait == Wait::Optional);
             pending = Some(PendingRequest { owner, queued, patience, answer });
         }
@@ -287,17 +278,6 @@ impl Server {
             }
         }
         answer.await.ok()
-    }
-
-    /// Like [`Server::enqueue`], for a node that cannot be woken. It waits here for a short time.
-    pub(crate) async fn acquire(&self, request: &Acquire) -> Option<Grant> {
-        // Such a node releases a strong table lock where it would give it back, and then asks again.
-        let (first, pending) = self.begin(request, !request.mode.is_on_all_nodes()).await?;
-        let Some(PendingRequest { answer, .. }) = pending else { return Some(first) };
-        match tokio::time::timeout(POLL, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) => Some(first),
-        }
     }
 
     /// Locks the key of an announcement, which never waits.

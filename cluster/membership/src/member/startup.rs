@@ -199,7 +199,6 @@ impl Startup {
                 (sync.clock() as Arc<dyn Clock>, Some(sync))
             }
         };
-        storage.follow_version(membership.version().clone());
         network.set_relaying(true);
         let heartbeats = Heartbeats::new(
             membership.clone(),

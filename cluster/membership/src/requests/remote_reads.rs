@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use protocol::paging::RemoteReadError;
 use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ReadStorage};
-use protocol::{ClusterVersion, ServiceId, Timestamp};
+use protocol::{ServiceId, Timestamp};
 use storage::Storage;
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas};
 use tokio::sync::watch;
@@ -299,10 +299,6 @@ impl Replicas for RemoteReplicas {
 
     fn watermark_of(&self, node: u32) -> Option<Timestamp> {
         Some(self.heartbeats.last_response(node)?.watermark())
-    }
-
-    fn version(&self) -> ClusterVersion {
-        self.membership.version().get()
     }
 
     fn ask(

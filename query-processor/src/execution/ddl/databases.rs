@@ -168,7 +168,7 @@ pub fn delete_contents(environment: &StatementEnvironment, database: Oid) -> Sql
     let (services, tau) = (&environment.services, environment.transaction.tau_start());
     let dropped = services.catalog_of(database, tau)?;
     for relation in dropped.relations().filter(|relation| relation.sequence.is_some()) {
-        delete_sequence(&environment.services, &environment.transaction, relation.oid)?;
+        delete_sequence(&environment.transaction, relation.oid)?;
     }
     Store::of_database(environment, database).delete_all()?;
     for start in own_rows(database) {

@@ -98,7 +98,7 @@ pub fn write_descriptors_as(
             && let Some(Descriptor::Relation(relation)) = &before
             && relation.sequence.is_some()
         {
-            delete_sequence(&environment.services, &environment.transaction, oid)?;
+            delete_sequence(&environment.transaction, oid)?;
         }
     }
     Ok(())

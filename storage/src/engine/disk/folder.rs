@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lsm_tree::file::{TABLES_FOLDER, fsync_directory};
-use lsm_tree::{Cache, DescriptorTable, Memtable, Table, TableId};
+use lsm_tree::{Cache, DescriptorTable, Table, TableId};
 
 use super::manifest::{COPY, Manifest, Stored};
-use super::{DiskOptions, library, table_file, translate_io, unreadable};
+use super::{DiskOptions, UnreadLog, table_file, translate_io, unreadable};
 use crate::engine::EngineError;
 
 const LOCK: &str = "lock";
-pub(super) const KEYSPACES: &str = "keyspaces";
+const KEYSPACES: &str = "keyspaces";
 /// The keyspace of the rows in a new folder.
 const FIRST_KEYSPACE: u64 = 1;
 /// A child process shares the lock of a closed engine until it has started its program.
@@ -40,8 +40,6 @@ pub(super) struct Opened {
     pub manifest: Manifest,
     /// The files of each run, from the newest run to the oldest.
     pub runs: Vec<Vec<Table>>,
-    /// The batches that an earlier release has left in fjall's log.
-    pub unflushed: Option<Arc<Memtable>>,
     /// Above the ids of all files, listed or not.
     pub next_id: TableId,
     pub cleanup: Cleanup,
@@ -52,19 +50,16 @@ pub(super) struct Opened {
 /// The changes that the folder needs before the engine writes to it.
 pub(super) struct Cleanup {
     folder: PathBuf,
-    keyspace: u64,
     stored: Stored,
     state: State,
     /// The table files that the manifest does not list.
     unlisted: Vec<PathBuf>,
-    /// Whether fjall's log has nothing that the table files lack.
-    is_flushed: bool,
 }
 
 enum State {
     New,
     Intact,
-    /// Describes the damage to the other manifest, unless a crash or an upgrade explains its state.
+    /// Describes the damage to the other manifest, unless a crash or a conversion explains it.
     OneManifest(Option<String>),
 }
 
@@ -84,40 +79,30 @@ pub(super) fn open_with(
     options: &DiskOptions,
     small_files: SmallFiles,
 ) -> Result<Opened, EngineError> {
-    let mut opened = inspect(folder, options, small_files)?;
-    if opened.cleanup.is_flushed {
-        return Ok(opened);
+    if UnreadLog::find(folder)?.is_some() {
+        let folder = folder.display();
+        return Err(EngineError::Fatal(format!("the log in {folder} has not been converted")));
     }
-    // Only fjall can read its log. It deletes what its own files do not list, so they must be intact.
-    if opened.lock.is_none() {
-        opened.lock = Some(lock(folder)?);
-    }
-    library::repair(folder, opened.cleanup.keyspace)?;
-    drop(opened);
-    let unflushed = library::read_log(folder, options)?;
-    opened = inspect(folder, options, small_files)?;
-    opened.cleanup.is_flushed = unflushed.is_none();
-    Ok(Opened { unflushed, ..opened })
+    inspect(folder, options, small_files)
 }
 
 /// The number and the folder of the keyspace that has the rows.
 pub(super) fn keyspace_of_rows(folder: &Path) -> Result<(u64, PathBuf), EngineError> {
-    // An earlier release took the next number if it found a keyspace unfinished.
+    // The rows are in the last one. fjall leaves an unfinished keyspace, and takes the next number.
     let keyspace = numbers(&folder.join(KEYSPACES), "")?.into_iter().fold(FIRST_KEYSPACE, u64::max);
     Ok((keyspace, folder.join(KEYSPACES).join(keyspace.to_string())))
 }
 
-fn inspect(
+pub(super) fn inspect(
     folder: &Path,
     options: &DiskOptions,
     small_files: SmallFiles,
 ) -> Result<Opened, EngineError> {
     let lock = folder.join(LOCK).exists().then(|| lock(folder)).transpose()?;
-    let (keyspace, tree) = keyspace_of_rows(folder)?;
+    let (_, tree) = keyspace_of_rows(folder)?;
     let tables = tree.join(TABLES_FOLDER);
-    let (mut ids, journals) = (numbers(&tables, "")?, library::used_journals(folder)?);
+    let mut ids = numbers(&tables, "")?;
     let (first, copy) = (intact(Stored::read(&tree))?, intact(Stored::read_copy(&tree))?);
-    let is_flushed = copy.is_ok() || library::are_blank(&journals)?;
     let (stored, state) = match (first, copy) {
         (Ok(first), Ok(copy)) if first == copy => (first, State::Intact),
         (Ok(first), Ok(copy)) => {
@@ -126,7 +111,7 @@ fn inspect(
         }
         (Ok(first), Err(_)) if !tree.join(COPY).exists() => (first, State::OneManifest(None)),
         (Ok(one), Err(reason)) | (Err(reason), Ok(one)) => (one, State::OneManifest(Some(reason))),
-        (Err(_), Err(_)) if ids.is_empty() && is_flushed => (Stored::empty()?, State::New),
+        (Err(_), Err(_)) if ids.is_empty() => (Stored::empty()?, State::New),
         (Err(first), Err(copy)) => {
             return Err(EngineError::Corrupt(format!("no manifest is intact: {first}; {copy}")));
         }
@@ -146,10 +131,10 @@ fn inspect(
         table_file::check_smallest(runs.iter().flatten())?;
     }
     let unlisted = ids.iter().map(|id| tables.join(id.to_string())).collect();
-    let manifest = Manifest { folder: tree, number: stored.number, journals };
+    let manifest = Manifest { folder: tree, number: stored.number };
     let folder = folder.to_owned();
-    let cleanup = Cleanup { folder, keyspace, stored, state, unlisted, is_flushed };
-    Ok(Opened { cache, descriptors, manifest, runs, unflushed: None, next_id, cleanup, lock })
+    let cleanup = Cleanup { folder, stored, state, unlisted };
+    Ok(Opened { cache, descriptors, manifest, runs, next_id, cleanup, lock })
 }
 
 /// Separates damage, as the inner error, from failures that say nothing about a file's contents.
@@ -166,28 +151,27 @@ impl Cleanup {
         self.delete_unused(manifest).map_err(translate_io)?;
         match &self.state {
             State::New => {
-                library::create(&self.folder, self.keyspace)?;
-                fsync_directory(&self.folder.join("..")).map_err(translate_io)?;
-                return manifest.write_again(&self.stored);
+                for parent in [KEYSPACES, ".", ".."] {
+                    fsync_directory(&self.folder.join(parent)).map_err(translate_io)?;
+                }
+                manifest.write_again(&self.stored)
             }
-            State::Intact => {}
+            State::Intact => Ok(()),
             State::OneManifest(damage) => {
                 if let Some(reason) = damage {
                     tracing::warn!(reason, "repairing a damaged storage manifest");
                 }
-                manifest.write_again(&self.stored).or_else(EngineError::unless_full)?;
+                manifest.write_again(&self.stored).or_else(EngineError::unless_full)
             }
         }
-        library::repair(&self.folder, self.keyspace).or_else(EngineError::unless_full)
     }
 
-    fn delete_unused(&self, manifest: &mut Manifest) -> io::Result<()> {
+    fn delete_unused(&self, manifest: &Manifest) -> io::Result<()> {
         fs::create_dir_all(manifest.folder.join(TABLES_FOLDER))?;
         // The previous process may have ended before it made its last manifest durable.
         fsync_directory(&manifest.folder)?;
         self.unlisted.iter().try_for_each(|file| ignore_missing(fs::remove_file(file)))?;
-        manifest.delete_others()?;
-        if self.is_flushed { manifest.empty_journals() } else { Ok(()) }
+        manifest.delete_others()
     }
 }
 

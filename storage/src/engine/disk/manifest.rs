@@ -7,12 +7,8 @@
 //! | `v.copy` | N (8), the manifest, the checksum of both (16) |
 //!
 //! A crash can leave either one newer than the other. No table file is deleted before both are durable.
-//! Earlier releases do not update the copy, but delete it at their start, like every other file that
-//! begins with `v`. It exists only while fjall's log holds no batches.
 //!
-//! The six oldest runs are stored as one level each, and the others as level 0. The library's own
-//! compaction, which an earlier release uses, can take that tree over. It merges level 0 in one step, so
-//! that level should be small.
+//! The six oldest runs are stored as one level each, and the others as level 0.
 
 use std::fs::{self, File};
 use std::io::{self, Cursor, Write};
@@ -91,9 +87,6 @@ pub(super) struct Manifest {
     pub folder: PathBuf,
     /// The number of the manifest that is in effect.
     pub number: u64,
-    /// The files of fjall's log that are not empty yet, oldest first. Only earlier releases write
-    /// to that log. Their batches are in the first sealed memtable.
-    pub journals: Vec<PathBuf>,
 }
 
 impl Manifest {
@@ -110,18 +103,16 @@ impl Manifest {
         let number = self.number + 1;
         write_synced(&self.path(number), bytes)?;
         write_synced(&self.folder.join(NEXT_CURRENT), &encode_current(number, bytes))?;
-        if self.journals.is_empty() {
-            let mut copy = [&number.to_le_bytes(), bytes].concat();
-            copy.extend(xxh3_128(&copy).to_le_bytes());
-            write_synced(&self.folder.join(NEXT_COPY), &copy)?;
-        }
+        let mut copy = [&number.to_le_bytes(), bytes].concat();
+        copy.extend(xxh3_128(&copy).to_le_bytes());
+        write_synced(&self.folder.join(NEXT_COPY), &copy)?;
         fsync_directory(&self.folder)
     }
 
     /// Stores `stored` as the next manifest, and puts that into effect.
     pub fn write_again(&mut self, stored: &Stored) -> Result<(), EngineError> {
         self.prepare_encoded(&stored.bytes).map_err(translate_io)?;
-        self.switch(false).map_err(switch_failed)
+        self.switch().map_err(switch_failed)
     }
 
     /// Deletes the earlier and the unfinished manifests.
@@ -138,28 +129,14 @@ impl Manifest {
     }
 
     /// Puts the prepared manifest into effect.
-    pub fn switch(&mut self, is_flush: bool) -> io::Result<()> {
+    pub fn switch(&mut self) -> io::Result<()> {
         fs::rename(self.folder.join(NEXT_CURRENT), self.folder.join(CURRENT_VERSION_FILE))?;
-        if self.journals.is_empty() {
-            fs::rename(self.folder.join(NEXT_COPY), self.folder.join(COPY))?;
-        }
+        fs::rename(self.folder.join(NEXT_COPY), self.folder.join(COPY))?;
         fsync_directory(&self.folder)?;
         // If this fails, the next start removes the file.
         let _ = fs::remove_file(self.path(self.number));
         self.number += 1;
-        if is_flush { self.empty_journals() } else { Ok(()) }
-    }
-
-    /// Empties fjall's log once the files hold its batches. fjall replays the batches above the
-    /// highest sequence number in the files, and a merge can lower that number.
-    ///
-    /// The newest file stays, because without one fjall restarts its sequence numbers at zero.
-    pub fn empty_journals(&mut self) -> io::Result<()> {
-        let journals = std::mem::take(&mut self.journals);
-        let Some((newest, older)) = journals.split_last() else { return Ok(()) };
-        older.iter().try_for_each(fs::remove_file)?;
-        newest.parent().map_or(Ok(()), fsync_directory)?;
-        write_synced(newest, &[])
+        Ok(())
     }
 }
 

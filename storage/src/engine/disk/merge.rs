@@ -38,7 +38,7 @@ const SMALL_FILE_DIVISOR: u64 = 4;
 /// It is also rewritten if more than one in this many bytes belongs to a tombstone that may be dropped.
 const BYTES_PER_TOMBSTONE_BYTE: u64 = 16;
 /// Pages are compressed already, so a merge compresses its blocks only if more than one in this many input
-/// bytes is in compressed blocks, which earlier releases wrote.
+/// bytes is in compressed blocks, as fjall writes them.
 const COMPRESSED_SHARE_DIVISOR: u64 = 16;
 
 /// The unread part of one run.

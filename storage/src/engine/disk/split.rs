@@ -41,7 +41,7 @@ fn parts_of(store: &Store, file: &Table, bounds: &[&Slice]) -> Result<Vec<Table>
         let entry = entry.map_err(failed)?;
         let key = &entry.key.user_key;
         match previous.replace(key.clone()) {
-            // A file of an earlier release may have older entries after a key's newest.
+            // A file that fjall wrote may have older entries after a key's newest.
             Some(previous) if previous == *key => continue,
             Some(previous) if bounds.iter().any(|bound| previous < **bound && *bound <= key) => {
                 output.end_file()?;

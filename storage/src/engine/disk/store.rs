@@ -52,15 +52,13 @@ pub(super) struct Store {
 
 impl Store {
     pub fn new(folder: &Path, options: &DiskOptions, opened: Opened) -> Result<Store, EngineError> {
-        let Opened { cache, descriptors, manifest, runs, unflushed, next_id, cleanup, lock } =
-            opened;
+        let Opened { cache, descriptors, manifest, runs, next_id, cleanup, lock } = opened;
         let files: Vec<Table> = runs.iter().flatten().cloned().collect();
         let next_id = AtomicU64::new(next_id);
-        let seqnos = files.iter().map(Table::get_highest_seqno);
-        let highest = seqnos.chain(unflushed.as_ref().and_then(|it| it.get_highest_seqno())).max();
+        let highest = files.iter().map(Table::get_highest_seqno).max();
         let run = |files| Run::new(next_id.fetch_add(1, Ordering::Relaxed), files);
         let runs = runs.into_iter().map(run).collect();
-        let tree = Tree { active: Arc::new(Memtable::new(0)), sealed: unflushed, runs };
+        let tree = Tree { active: Arc::new(Memtable::new(0)), sealed: None, runs };
         Ok(Store {
             options: options.clone(),
             corruption: Arc::new(CorruptionLatch::open(folder, files)?),
@@ -160,7 +158,7 @@ impl Store {
         manifest.prepare(&runs).map_err(translate)?;
         // After a failed switch, either manifest may be in effect, so the files of both must stay.
         set_deleted(&runs, false);
-        if let Err(error) = manifest.switch(is_flush) {
+        if let Err(error) = manifest.switch() {
             return Err(self.failure.get_or_init(|| switch_failed(error)).clone());
         }
         // `before` refers to the files meanwhile, so none is deleted between these calls.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 use std::time::{Duration, Instant};
 
-use fjall::{Database, KeyspaceCreateOptions, PersistMode};
 use protocol::storage::Direction;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -496,19 +495,14 @@ fn batch_in_ascending_parts_becomes_one_run() {
 }
 
 #[test]
-fn manifest_gives_the_oldest_runs_a_level_each() {
-    for (runs, expected) in [(2, [0, 0, 0, 0, 0, 1, 1]), (9, [3, 1, 1, 1, 1, 1, 1])] {
+fn manifest_keeps_the_order_of_few_and_of_many_runs() {
+    for runs in [2, 9] {
         let folder = folder();
         let store = open_store(folder.path());
         (1..=runs).for_each(|seqno| add_run(&store, seqno, [(0, seqno as usize)].into_iter()));
         let stored = stored_contents(&store);
         drop(store);
         assert!(stored_contents(&open_store(folder.path())) == stored);
-        let database = Database::builder(folder.path()).worker_threads_unchecked(0);
-        let database = database.open().expect("opens");
-        let tree = database.keyspace("versions", KeyspaceCreateOptions::default).expect("opens");
-        let version = fjall::AbstractTree::current_version(&tree.tree);
-        assert!(version.iter_levels().map(|level| level.run_count()).eq(expected));
     }
 }
 
@@ -526,36 +520,4 @@ fn merge_keeps_compressed_inputs_compressed() {
     let run = Run::new(store.new_id(), output.finish().expect("written"));
     let merged = Merge::new(&store, std::slice::from_ref(&run), false).finish_apart(&store);
     assert!(merged.expect("merges").bytes < 20_000);
-}
-
-/// Earlier releases let fjall log, flush and compact.
-#[test]
-fn fjall_and_the_engine_take_over_each_others_folder() {
-    let (folder, mut model) = (folder(), Model::new());
-    for round in 0..3_u32 {
-        let database = Database::builder(folder.path()).open().expect("opens");
-        let tree = database.keyspace("versions", KeyspaceCreateOptions::default).expect("opens");
-        let pairs = tree.iter().map(|pair| pair.into_inner().expect("reads"));
-        let found: Model = pairs.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect();
-        assert!(found == model, "in round {round}");
-        tree.major_compact().expect("compacts");
-        for key in (0..600_u32).step_by(3).map(u32::to_be_bytes) {
-            tree.insert(spaced(Space::Pages, &key), [round as u8]).expect("written");
-            model.insert(key.to_vec(), vec![round as u8]);
-        }
-        database.persist(PersistMode::SyncAll).expect("synced");
-        drop((tree, database));
-
-        // Without a flush, the batches stay in fjall's log.
-        drop(open(folder.path()));
-        let engine = open(folder.path());
-        assert!(contents(engine.view().as_ref()) == model, "in round {round}");
-        store(&engine, 0..600, 0);
-        engine.reclaim(&mut || true).expect("merges");
-        for step in 1..4 {
-            store(&engine, (0..600).step_by(step * 2), step * 500);
-        }
-        model = contents(engine.view().as_ref());
-        assert_eq!(model.len(), 300);
-    }
 }

@@ -1,7 +1,7 @@
 //! The two ranges of record keys in which the leaves of `Latest` may be stored.
 //!
-//! Earlier releases free space by moving all leaves to the other area, in the order of their names.
-//! The root record says how far they have come. The leaves stay where such a release has left them.
+//! The root record may have a boundary, by name, between the leaves of one area and those of the
+//! other. The boundary never moves, so each leaf stays in its area.
 
 use bytes::Bytes;
 

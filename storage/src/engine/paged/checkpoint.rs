@@ -89,7 +89,7 @@ pub(super) fn encode(
     }
     put_root(roots, epoch, &mut first);
     let stored = (&roots.areas, roots.stored);
-    encode_nodes(dirty, freed, stored, (epoch, roots.by_columns), &mut first, sink)?;
+    encode_nodes(dirty, freed, stored, epoch, &mut first, sink)?;
     sink(&first)
 }
 
@@ -104,7 +104,7 @@ pub(super) fn encode_below(
 ) -> Result<(), EngineError> {
     let mut dirty = Vec::new();
     list_dirty(child, place, &mut dirty);
-    encode_nodes(dirty, &[], (&loader.areas, loader.stored), (epoch, None), part, sink)
+    encode_nodes(dirty, &[], (&loader.areas, loader.stored), epoch, part, sink)
 }
 
 /// `stored` is the last checkpoint that the base engine has. A new node may have the name of a freed
@@ -115,7 +115,7 @@ fn encode_nodes(
     dirty: Vec<(Place<'_>, &Node)>,
     freed: &[Vec<u8>],
     (areas, stored): (&Areas, Epoch),
-    (epoch, by_columns): (Epoch, Option<Space>),
+    epoch: Epoch,
     part: &mut WriteBatch,
     sink: PartSink<'_>,
 ) -> Result<(), EngineError> {
@@ -125,7 +125,7 @@ fn encode_nodes(
         debug_assert!(place.height == 0 || node.delta.is_empty(), "only a leaf has a delta");
         if node.packed > stored {
             assert!(node.separate.is_none(), "only a stored page is separate");
-            let is_by_columns = place.height == 0 && Some(place.space) == by_columns;
+            let is_by_columns = place.height == 0 && place.space == Space::Outcomes;
             let record = if is_by_columns { Record::Columns } else { Record::Page };
             records.push((page_key(areas.of(place), place), record(&node.page)));
         }

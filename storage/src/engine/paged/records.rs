@@ -15,7 +15,7 @@
 //! The first record is the *root record*. It takes the key of the row layout's first record, so code
 //! that knows only that layout refuses the engine instead of finding it empty. The epoch in a
 //! record is that of the checkpoint that wrote it. If its top bit is set, the page is stored as its
-//! size (4) and an LZ4 block. If the next bit is set, which needs cluster version 5, the page has the
+//! size (4) and an LZ4 block. If the next bit is set, the page has the
 //! [column layout](super::columns).
 
 use std::ops::Range;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use protocol::slots::{HeldSlots, SlotSet};
 use protocol::storage::{Direction, StoredRow};
 use protocol::storage_shard::StorageShard;
-use protocol::{ActiveVersion, Timestamp};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -118,7 +118,6 @@ fn open(
         ..StorageOptions::default()
     };
     let storage = Storage::open(engine.clone(), options).expect("opens");
-    storage.follow_version(ActiveVersion::latest());
     storage.release_tables_with(super::history::SLOT_NEEDS);
     (engine, storage)
 }

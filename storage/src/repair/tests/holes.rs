@@ -42,7 +42,6 @@ impl Alone {
     fn new(seed: u64) -> Alone {
         let options = StorageOptions { retention_nanos: 600, ..StorageOptions::default() };
         let donor = Storage::open(Arc::new(MemoryEngine::new()), options).expect("opens");
-        donor.follow_version(ActiveVersion::latest());
         let (random, folder) =
             (StdRng::seed_from_u64(seed), tempfile::tempdir().expect("a folder"));
         let (node, history) = (Some(open(&folder, CACHE_BYTES)), History::default());

@@ -1,6 +1,8 @@
 //! Test support: a model, synthetic deliveries, and an engine that can crash.
 #![allow(dead_code, reason = "every test file uses its part")]
 
+pub mod row_layout;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ use protocol::journal::{JournalEntry, Position};
 use protocol::key::deleted_range;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
-use protocol::{ActiveVersion, JournalId, Timestamp, TransactionId};
+use protocol::{JournalId, Timestamp, TransactionId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::engine::{KvView, Space, WriteBatch};
@@ -40,11 +42,8 @@ pub fn tiny_pages(base: Arc<dyn KvEngine>) -> Arc<dyn KvEngine> {
     Arc::new(PagedEngine::open(base, &PageOptions::tiny()).expect("opens"))
 }
 
-/// Opens storage at the newest cluster version.
-pub fn open_upgraded(engine: Arc<dyn KvEngine>, options: StorageOptions) -> Arc<Storage> {
-    let storage = Storage::open(engine, options).expect("opens");
-    storage.follow_version(ActiveVersion::latest());
-    storage
+pub fn open_storage(engine: Arc<dyn KvEngine>, options: StorageOptions) -> Arc<Storage> {
+    Storage::open(engine, options).expect("opens")
 }
 
 pub fn write(key: &[u8], value: Option<&[u8]>) -> DecidedWrite {

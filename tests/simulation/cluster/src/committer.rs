@@ -134,10 +134,6 @@ impl Replicas for FiberReplicas {
         self.replicas.holders(seed)
     }
 
-    fn version(&self) -> ClusterVersion {
-        self.replicas.version()
-    }
-
     fn ask(
         &self,
         tau: Timestamp,

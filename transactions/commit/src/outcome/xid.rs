@@ -18,7 +18,7 @@ const STEP: i64 = (EPOCH_MASK + 1) << NODE_BITS;
 /// 2020-01-01 in Unix microseconds. An id has 51 bits for the time since then.
 const EPOCH_MICROS: u64 = 1_577_836_800_000_000;
 /// 2040-01-01, in microseconds since 2020. From then on, the time in an id counts two microseconds as
-/// one, so that it lasts until 2142 and not 2091. Until then, ids agree with those of release 0.5.0.
+/// one, so that it lasts until 2142 and not 2091.
 const SLOWER_FROM_MICROS: u64 = 631_152_000_000_000;
 /// The UUID bits for version 8 (custom) and the RFC 9562 variant.
 const UUID_TAG: u128 = (0x8 << 76) | (0x2 << 62);

@@ -1,6 +1,6 @@
 //! Builds the staged blocks of one large transaction, and reads them as of a timestamp.
 //!
-//! A block is a system row, which every node stores. In a cluster of version 4, that row has only a
+//! A block is a system row, which every node stores. With several nodes, that row has only a
 //! `Head`. The *contents*, the block's writes and locks, are a row in the slot of its last key. Both
 //! rows are written in one commit and deleted in one commit, so a snapshot has both or neither.
 //! Contents that cannot be read are an error, never an empty block.
@@ -38,9 +38,9 @@ const REPLACED_BLOCKS: usize = 16;
 /// The first bytes of an undo block and of a block with patches. No encoded [`Claim`] begins with them.
 const UNDO_MARKER: u8 = u8::MAX;
 const PATCH_MARKER: u8 = u8::MAX - 1;
-/// From cluster version 3 on, a block may begin with this byte and [`Block::replaced_bytes`] (8).
+/// A block may begin with this byte and [`Block::replaced_bytes`] (8).
 const REPLACED_MARKER: u8 = u8::MAX - 2;
-/// From cluster version 4 on, a block may be this byte and a [`Head`].
+/// A block may be this byte and a [`Head`].
 const HEAD_MARKER: u8 = u8::MAX - 3;
 /// The most contents that a reader fetches from other nodes in one round trip, unless one block is larger.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -53,7 +53,7 @@ pub enum Kind {
     Undo,
 }
 
-/// What a block stores of each written row. `Keys` and `Patches` need cluster version 3.
+/// What a block stores of each written row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Form {
     /// A redo block with whole rows.
@@ -100,8 +100,8 @@ impl BlockBuilder {
         BlockBuilder { divides, ..BlockBuilder::default() }
     }
 
-    /// Adds `claim`, whose resolution replaces a row of `replaced_bytes`. That must be zero before cluster
-    /// version 3. Returns the previous block if the claim begins a new one.
+    /// Adds `claim`, whose resolution replaces a row of `replaced_bytes`. Returns
+    /// the previous block if the claim begins a new one.
     pub fn push(
         &mut self,
         id: TransactionId,

@@ -51,7 +51,7 @@ impl StagedConflictCheck {
     }
 
     fn submit(&self, session: Option<i32>, mut request: CommitRequest) -> BoxFuture<Outcome> {
-        let tables = amend::for_attempt(&mut request, &*self.storage, self.node.cluster_version());
+        let tables = amend::for_attempt(&mut request, &*self.storage);
         let tau = request.tau_start;
         let has_staged_state = || {
             needed_watermark(&*self.node, &*self.storage, tau, Vec::new) <= self.storage.watermark()

@@ -17,7 +17,7 @@ use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, REPLICATION_TABLE, prefix, tabl
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest};
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, ConflictClass};
-use protocol::{Feature, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use types::SqlResult;
 
 use crate::Committer;
@@ -46,8 +46,7 @@ pub fn standby_check() -> Check {
 /// Whether rows may be inserted in place. After a failover, a lost transaction is exported from the
 /// commits that the standby lacks. Those would not include the rows that it has received and undone.
 pub(super) fn is_allowed(committer: &Committer) -> SqlResult<bool> {
-    Ok(committer.has(Feature::InPlaceInserts)
-        && committer.read_row(&standby_key(), committer.storage.watermark())?.is_none())
+    Ok(committer.read_row(&standby_key(), committer.storage.watermark())?.is_none())
 }
 
 /// Whether `key` is that of a row, and not of an index entry.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::{FIRST_USER_TABLE, is_temporary, table_of};
 use protocol::transaction::{Check, CommitRequest, Refusal, SchemaUse, Write};
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use tokio::time::Instant;
 use types::{SqlError, SqlResult};
 use uuid::Uuid;
@@ -232,8 +232,7 @@ impl StagedCommit {
         mut classifier: Classifier<'_, impl Iterator<Item = SqlResult<Claim>>>,
         transaction: &LargeTransaction<'_>,
     ) -> SqlResult<(Vec<(Bytes, Bytes)>, Vec<Write>)> {
-        let divides =
-            self.committer.has(Feature::DividedBlocks) && self.committer.node.others_commit();
+        let divides = self.committer.node.others_commit();
         let (mut builder, mut blocks, mut bytes) = (BlockBuilder::new(divides), Vec::new(), 0);
         let (mut tables, mut done) = (Vec::new(), 0);
         while let Some((kind, mut claims)) = classifier.next_chunk()? {
@@ -283,14 +282,13 @@ impl StagedCommit {
                 let sizes = claims.iter().map(|claim| claim.row().map_or(0, Bytes::len));
                 Ok((Form::Keys, sizes.collect()))
             }
-            Kind::Redo if self.committer.has(Feature::StagedPatches) => {
+            Kind::Redo => {
                 let (snapshot, reads_all) = (transaction.snapshot, transaction.replaces_large_rows);
                 let old =
                     patches::encode_all(&*self.committer.storage, snapshot, claims, reads_all)
                         .map_err(errors::from_read)?;
                 Ok((if old.has_patches { Form::Patches } else { Form::Rows }, old.sizes))
             }
-            Kind::Redo => Ok((Form::Rows, vec![0; claims.len()])),
         }
     }
 

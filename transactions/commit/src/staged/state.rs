@@ -41,7 +41,7 @@ pub enum Phase {
     Prepared,
     Published,
     Aborted,
-    /// Validated, and writing the rows of its undo blocks to their tables. From cluster version 3 on.
+    /// Validated, and writing the rows of its undo blocks to their tables.
     Inserting,
     /// Aborted after `Inserting`.
     Undoing,

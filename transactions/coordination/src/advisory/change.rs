@@ -9,7 +9,7 @@
 
 use commit::{CommitFailure, errors, new_commit_id, request_at};
 use protocol::transaction::{Refusal, Write};
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::advisory::cluster::ClusterLocks;
@@ -41,10 +41,6 @@ struct Prepared<T> {
 }
 
 impl Change<'_> {
-    fn has_owner_rows(&self) -> bool {
-        self.host.node().cluster_version().has(Feature::AdvisoryHolders)
-    }
-
     /// The session's stake, and whether the session has ended.
     fn stake(&self) -> (Stake, bool) {
         let sessions = self.locks.sessions.lock();
@@ -54,11 +50,9 @@ impl Change<'_> {
     }
 
     pub fn set_doubt(&self, is_in_doubt: bool) {
-        let may_be_combined = !self.has_owner_rows();
         self.locks.sessions.lock().update(self.owner.process_id, |session| {
             let stake = session.stakes.entry(self.name).or_default();
             stake.is_in_doubt = is_in_doubt && !Mutation::ForgetUnknownChange.is_active();
-            stake.may_be_combined = is_in_doubt && (stake.may_be_combined || may_be_combined);
         });
     }
 
@@ -82,9 +76,9 @@ impl Change<'_> {
         if lock == before && !stake.is_in_doubt && !fences && !is_lost {
             return Ok(Prepared { tau, writes: Vec::new(), result });
         }
-        let mut writes = rows.writes(name, &lock, self.has_owner_rows());
+        let mut writes = rows.writes(name, &lock);
         if stake.is_in_doubt {
-            rows.add_rewrites(name, owner, stake.may_be_combined, &mut writes);
+            rows.add_rewrite(name, owner, &mut writes);
         }
         if Mutation::SkipGrantKey.is_active() {
             writes.retain(|write| write.key != rows::grant_key(name));
@@ -126,7 +120,7 @@ impl Change<'_> {
         edit: impl Fn(&mut Lock) -> SqlResult<T>,
     ) -> SqlResult<Option<T>> {
         let known = self.stake();
-        if self.has_owner_rows() && !known.0.is_in_doubt {
+        if !known.0.is_in_doubt {
             let Prepared { tau, writes, result } = self.prepare(known, &edit)?;
             if writes.is_empty() {
                 return Ok(Some(result));

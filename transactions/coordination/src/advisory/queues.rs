@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use limits::shared::Mutex;
+use protocol::Timestamp;
 use protocol::storage::ChangeWatch;
-use protocol::{Feature, Timestamp};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use types::{SqlError, SqlResult};
@@ -30,9 +30,6 @@ use crate::advisory::{LockName, LockOwner, Mutation};
 use crate::lock_rows::{Host, LockIndex, applied_change, range_of, read_row};
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Nodes of earlier releases choose other victims. While the cluster may have one, a node breaks a
-/// cycle itself when this many searches in a row have found it.
-const SEARCHES_BEFORE_TAKEOVER: u32 = 3;
 
 /// A waiter's place in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,8 +85,6 @@ struct State {
     /// be read again.
     watch: Option<Arc<dyn ChangeWatch>>,
     has_reader: bool,
-    /// The victims of the last search, each with the number of searches in a row that chose it.
-    victims: BTreeMap<(LockOwner, i64), u32>,
 }
 
 impl State {
@@ -283,22 +278,15 @@ impl ClusterLocks {
     }
 
     fn break_deadlocks(&self, host: &dyn Host, deadlocks: Vec<Deadlock>) {
-        let (node, mut victims) = (host.node(), BTreeMap::new());
-        let earlier = std::mem::take(&mut self.queues.0.lock().victims);
+        let node = host.node();
         for mut deadlock in deadlocks {
-            let victim = (deadlock.members[0].owner, deadlock.members[0].since);
-            let searches = earlier.get(&victim).map_or(1, |count| count + 1);
-            victims.insert(victim, searches);
-            let takes_over = searches >= SEARCHES_BEFORE_TAKEOVER
-                && !node.cluster_version().has(Feature::WokenWaiters)
-                || Mutation::AbortWholeCycle.is_active();
             let own = deadlock.members.iter().position(|one| one.owner.node == node.number());
-            if let Some(own) = own.filter(|own| *own == 0 || takes_over) {
+            if let Some(own) = own.filter(|own| *own == 0 || Mutation::AbortWholeCycle.is_active())
+            {
                 deadlock.members.rotate_left(own);
                 let member = deadlock.members[0];
                 self.queues.fail(member.name, member.owner, member.since, deadlock.error());
             }
         }
-        self.queues.0.lock().victims = victims;
     }
 }

@@ -6,24 +6,20 @@
 //!  locks ‖ 1 ‖ database ‖ key ‖ node ‖ epoch ‖ pid  an owner's row: a [`Lock`] with one owner
 //! ```
 //!
-//! Before [`Feature::AdvisoryHolders`], a lock has only its combined row, and all its changes
-//! conflict. Afterwards an owner's entries move to the owner's row when they next change, and a change
-//! has these conflict classes:
+//! A change writes the rows of the owners whose entries it changes. On the grant key, it has these
+//! conflict classes:
 //!
-//! | change | on the grant key | on the combined row |
-//! | --- | --- | --- |
-//! | an exclusive grant | exclusive | key share |
-//! | a shared grant | key share | key share |
-//! | queueing, a release, or a grant of a mode that the owner already has | none | none |
-//! | also, any change that rewrites the combined row | | exclusive |
+//! | change | class |
+//! | --- | --- |
+//! | an exclusive grant | exclusive |
+//! | a shared grant | key share |
+//! | queueing, a release, or a grant of a mode that the owner already has | none |
 //!
 //! So a conflict on the grant key proves that another session has got the lock in a conflicting mode.
-//! A conflict on the combined row proves nothing: a waiter may only have left it.
 //!
-//! A lock is the union of its rows, so locks that were taken before an upgrade still exclude. Reads
-//! leave out the sessions whose lease is no longer valid, and the next change deletes their entries.
-//!
-//! [`Feature::AdvisoryHolders`]: protocol::Feature::AdvisoryHolders
+//! A lock is the union of its rows. Reads leave out the sessions whose lease is no longer valid,
+//! and the next change deletes their entries. The combined row gets no new entries, but a session
+//! on another node may have held the lock in it for any length of time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -188,13 +184,9 @@ impl LockRows {
         lock
     }
 
-    /// The writes that store `lock` in place of these rows. An owner's row proves that the cluster
-    /// has the feature, even if this node does not know that yet.
-    pub fn writes(&self, name: LockName, lock: &Lock, has_feature: bool) -> Vec<Write> {
+    /// The writes that store `lock` in place of these rows.
+    pub fn writes(&self, name: LockName, lock: &Lock) -> Vec<Write> {
         let exclusive = Some(ConflictClass::Exclusive);
-        if !has_feature && self.by_owner.is_empty() {
-            return vec![write(lock_key(name), lock, exclusive)];
-        }
         let (before, after) = (self.lock(|_| true).by_owner(), lock.by_owner());
         let mut changed: BTreeSet<LockOwner> = before.keys().chain(after.keys()).copied().collect();
         changed.retain(|owner| before.get(owner) != after.get(owner));
@@ -210,37 +202,24 @@ impl LockRows {
         }
         if combined != self.combined {
             writes.push(write(lock_key(name), &combined, exclusive));
-        } else if grant.is_some() {
-            // A node without the feature may be granting the lock in the combined row.
-            writes.push(write(lock_key(name), &combined, Some(ConflictClass::KeyShare)));
         }
         writes.extend(grant.map(|_| write(grant_key(name), &unused, grant)));
         writes
     }
 
     /// Makes `writes` conflict with any other change of the entries of `owner`.
-    pub fn add_rewrites(
-        &self,
-        name: LockName,
-        owner: LockOwner,
-        may_be_combined: bool,
-        writes: &mut Vec<Write>,
-    ) {
-        let (exclusive, unused) = (Some(ConflictClass::Exclusive), Lock::default());
-        let own = (owner_key(name, owner), self.by_owner.get(&owner).unwrap_or(&unused));
-        let combined = may_be_combined.then(|| (lock_key(name), &self.combined));
-        for (key, lock) in combined.into_iter().chain([own]) {
-            match writes.iter_mut().find(|write| write.key == key) {
-                Some(write) => write.class = exclusive,
-                None => writes.push(write(key, lock, exclusive)),
-            }
+    pub fn add_rewrite(&self, name: LockName, owner: LockOwner, writes: &mut Vec<Write>) {
+        let key = owner_key(name, owner);
+        if writes.iter().all(|write| write.key != key) {
+            let own = self.by_owner.get(&owner).cloned().unwrap_or_default();
+            writes.push(write(key, &own, Some(ConflictClass::Exclusive)));
         }
     }
 }
 
 /// The write with which a transaction's own commit ends its acquisitions of a lock. It has no conflict
-/// check, because the transaction's snapshot may be older than the grant. `None` if the owner's entries
-/// are in the combined row, which cannot be written without a check.
+/// check, because the transaction's snapshot may be older than the grant. `None` if the owner has
+/// no row.
 pub fn release_with_commit(
     host: &dyn Host,
     name: LockName,
@@ -297,21 +276,17 @@ mod tests {
 
     type Table = BTreeMap<Bytes, Bytes>;
 
-    fn prepare(table: &Table, has_feature: bool, change: impl FnOnce(&mut Lock)) -> Vec<Write> {
+    fn prepare(table: &Table, change: impl FnOnce(&mut Lock)) -> Vec<Write> {
         let mut rows = LockRows::default();
         table.iter().for_each(|(key, value)| rows.add(key, value).expect("written by the test"));
         let mut lock = rows.lock(|_| true);
         change(&mut lock);
-        rows.writes(NAME, &lock, has_feature)
+        rows.writes(NAME, &lock)
     }
 
     /// Changes the lock in `table`. Returns the conflict class of that change on the grant key.
-    fn change(
-        table: &mut Table,
-        has_feature: bool,
-        change: impl FnOnce(&mut Lock),
-    ) -> Option<ConflictClass> {
-        let writes = prepare(table, has_feature, change);
+    fn change(table: &mut Table, change: impl FnOnce(&mut Lock)) -> Option<ConflictClass> {
+        let writes = prepare(table, change);
         for Write { key, value, .. } in writes.clone() {
             match value {
                 Some(value) => table.insert(key, value),
@@ -337,19 +312,10 @@ mod tests {
             |owner, mode| move |lock: &mut Lock| assert!(lock.try_acquire(owner, mode, Session));
         let table = &mut Table::new();
         for (mine, other) in [(Shared, Shared), (Shared, Exclusive), (Exclusive, Shared)] {
-            let with = |has_feature| {
-                let other = prepare(table, has_feature, take(ONE, other));
-                conflicts(&prepare(table, true, take(TWO, mine)), &other)
-            };
-            assert_eq!(with(true), Vec::from_iter((mine != other).then(|| grant_key(NAME))));
-            assert_eq!(with(false), [lock_key(NAME)]);
+            let others = prepare(table, take(ONE, other));
+            let refused = conflicts(&prepare(table, take(TWO, mine)), &others);
+            assert_eq!(refused, Vec::from_iter((mine != other).then(|| grant_key(NAME))));
         }
-        // A holder from before the upgrade releases the lock, or takes it again.
-        change(table, false, take(ONE, Shared));
-        let mine = prepare(table, true, take(TWO, Shared));
-        let release = prepare(table, true, |lock| lock.release_scopes(ONE, &[Session]));
-        assert_eq!(conflicts(&mine, &release), [lock_key(NAME)]);
-        assert_eq!(conflicts(&mine, &prepare(table, true, take(ONE, Shared))), [lock_key(NAME)]);
     }
 
     #[test]
@@ -358,38 +324,33 @@ mod tests {
         let take =
             |owner, mode| move |lock: &mut Lock| assert!(lock.try_acquire(owner, mode, Session));
         let release = |owner| move |lock: &mut Lock| lock.release_scopes(owner, &[Session]);
-        assert_eq!(change(table, true, take(ONE, Shared)), Some(ConflictClass::KeyShare));
-        assert_eq!(change(table, true, take(TWO, Shared)), Some(ConflictClass::KeyShare));
-        assert_eq!(change(table, true, take(TWO, Shared)), None);
+        assert_eq!(change(table, take(ONE, Shared)), Some(ConflictClass::KeyShare));
+        assert_eq!(change(table, take(TWO, Shared)), Some(ConflictClass::KeyShare));
+        assert_eq!(change(table, take(TWO, Shared)), None);
         let waiter = Waiter { owner: ONE, mode: Exclusive, since: 1 };
-        assert_eq!(change(table, true, |lock| lock.enqueue(waiter)), None);
-        assert_eq!(change(table, true, release(TWO)), None);
-        assert_eq!(change(table, true, take(ONE, Exclusive)), Some(ConflictClass::Exclusive));
-        assert_eq!(change(table, true, release(ONE)), None);
+        assert_eq!(change(table, |lock| lock.enqueue(waiter)), None);
+        assert_eq!(change(table, release(TWO)), None);
+        assert_eq!(change(table, take(ONE, Exclusive)), Some(ConflictClass::Exclusive));
+        assert_eq!(change(table, release(ONE)), None);
         assert!(table.is_empty());
     }
 
     #[test]
-    fn advisory_lock_excludes_between_nodes_that_write_different_formats() {
-        for (holder_has_feature, waiter_has_feature) in [(false, true), (true, false)] {
-            let table = &mut BTreeMap::new();
-            change(table, holder_has_feature, |lock| {
-                assert!(lock.try_acquire(ONE, Shared, Session));
-            });
-            change(table, waiter_has_feature, |lock| {
-                assert!(!lock.try_acquire(TWO, Exclusive, Session));
-                lock.enqueue(Waiter { owner: TWO, mode: Exclusive, since: 1 });
-            });
-            change(table, true, |lock| {
-                assert_eq!(lock.blockers_of(TWO), [ONE]);
-                assert!(lock.release(ONE, Shared, Session));
-            });
-            let class = change(table, waiter_has_feature, |lock| {
-                assert!(lock.try_acquire(TWO, Exclusive, Session));
-            });
-            assert_eq!(class, Some(ConflictClass::Exclusive));
-            assert_eq!(table.keys().collect::<Vec<_>>(), [&owner_key(NAME, TWO)]);
-        }
+    fn holder_in_the_combined_row_excludes_until_its_lease_ends() {
+        let mut held = Lock::default();
+        assert!(held.try_acquire(ONE, Shared, Session));
+        let table = &mut Table::from([(lock_key(NAME), stored(&held))]);
+        change(table, |lock| {
+            assert!(!lock.try_acquire(TWO, Exclusive, Session));
+            lock.enqueue(Waiter { owner: TWO, mode: Exclusive, since: 1 });
+        });
+        let class = change(table, |lock| {
+            assert_eq!(lock.blockers_of(TWO), [ONE]);
+            retain(lock, |owner| owner != ONE);
+            assert!(lock.try_acquire(TWO, Exclusive, Session));
+        });
+        assert_eq!(class, Some(ConflictClass::Exclusive));
+        assert_eq!(table.keys().collect::<Vec<_>>(), [&owner_key(NAME, TWO)]);
     }
 
     /// Every lock with up to four requests, of which any may have lost its lease.
@@ -401,7 +362,7 @@ mod tests {
                 (&mut Table::new(), |one: LockOwner| dead >> one.node & 1 == 0);
             for node in [2, 0, 3, 1] {
                 let mode = if modes >> node & 1 == 0 { Shared } else { Exclusive };
-                change(table, true, |lock| {
+                change(table, |lock| {
                     if !lock.try_acquire(owner(node), mode, Session) {
                         lock.enqueue_last(Waiter { owner: owner(node), mode, since: 0 });
                     }
@@ -415,7 +376,7 @@ mod tests {
                     if !lock.try_acquire(owner(node), mode, Session) {
                         lock.enqueue_last(Waiter { owner: owner(node), mode, since: 0 });
                     }
-                    rows.writes(NAME, &lock, true)
+                    rows.writes(NAME, &lock)
                 };
                 assert_eq!(request(&rows.excerpt(owner(node), has_lease)), request(&rows));
             }

@@ -25,8 +25,6 @@ pub struct Stake {
     pub is_ending: bool,
     /// Whether a change of the session's entries was submitted, and may still take effect.
     pub is_in_doubt: bool,
-    /// Whether such a change may be one of the lock's combined row.
-    pub may_be_combined: bool,
 }
 
 /// A session that depends on the node's advisory lock lease.

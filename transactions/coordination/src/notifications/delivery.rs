@@ -13,19 +13,18 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use types::Oid;
 
-use super::expiry::Expiry;
 use super::mailbox::Loss;
-use super::stored::{self, Record};
-use super::{Host, ListenAction, Mailbox, Mutation};
+use super::{Host, ListenAction, Mailbox, Mutation, stored};
 
 /// The most bytes of pending records. They pile up only while the node's clock is not synchronized.
 const PENDING_BYTES_MAX: usize = 256 << 20;
-/// The most by which the time in a key can exceed its commit timestamp.
-const CLOCK_ERROR_NANOS: u64 = 10_000_000_000;
 /// The pause after a wait for storage has failed, because the node is overloaded or stopping.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a COMMIT waits so that its session gets notifications with the reply.
 const OWN_DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The encoded notifications of a commit.
+type Record = Vec<u8>;
 
 /// The commits whose notifications are not in the mailboxes yet.
 #[derive(Default)]
@@ -39,8 +38,8 @@ struct Pending {
 
 impl Pending {
     fn push(&mut self, tau: Timestamp, record: Record) {
-        if self.bytes + record.bytes.len() <= PENDING_BYTES_MAX {
-            self.bytes += record.bytes.len();
+        if self.bytes + record.len() <= PENDING_BYTES_MAX {
+            self.bytes += record.len();
             return self.records.push_back((tau, Some(record)));
         }
         match self.records.back_mut() {
@@ -52,7 +51,7 @@ impl Pending {
     fn pop(&mut self, up_to: Timestamp) -> Option<(Timestamp, Option<Record>)> {
         self.records.front().filter(|(tau, _)| *tau <= up_to)?;
         let (tau, record) = self.records.pop_front()?;
-        self.bytes -= record.as_ref().map_or(0, |record| record.bytes.len());
+        self.bytes -= record.as_ref().map_or(0, Vec::len);
         Some((tau, record))
     }
 }
@@ -88,7 +87,6 @@ pub struct Notifications {
     received: Notify,
     /// The commits up to this timestamp were delivered before the subscription.
     subscribed_at: AtomicU64,
-    expiry: Expiry,
 }
 
 impl DeliverySink for Notifications {
@@ -110,19 +108,15 @@ impl DeliverySink for Notifications {
 }
 
 impl Notifications {
-    /// Returns the task that delivers and expires notifications, and never ends. The subscription has
-    /// missed the commits up to `subscribed_at`. Stored rows are deleted after `rows_kept`.
+    /// Returns the task that delivers notifications, and never ends. The subscription has missed
+    /// the commits up to `subscribed_at`.
     pub fn start(
         self: Arc<Self>,
         host: Arc<dyn Host>,
         subscribed_at: Timestamp,
-        rows_kept: Duration,
     ) -> impl Future<Output = ()> + Send + 'static {
         self.subscribed_at.store(subscribed_at.0, Ordering::SeqCst);
-        self.expiry.note_rows(Timestamp::ZERO, subscribed_at.plus_nanos(CLOCK_ERROR_NANOS));
-        async move {
-            futures::future::join(self.follow(&*host), self.expiry.run(&*host, rows_kept)).await;
-        }
+        async move { self.follow(&*host).await }
     }
 
     async fn follow(&self, host: &dyn Host) {
@@ -186,9 +180,6 @@ impl Notifications {
                 return self.has_pending.store(!pending.records.is_empty(), Ordering::SeqCst);
             };
             drop(pending);
-            if let Some(time) = record.as_ref().and_then(|record| record.row_time) {
-                self.expiry.note_rows(time, time);
-            }
             let is_skipped = Mutation::SkipOldCommits.is_active()
                 && host.clock().now().earliest.nanos_since(tau) > 500_000_000;
             if !channels.is_empty() && !is_skipped {
@@ -306,7 +297,7 @@ impl Notifications {
 /// malformed, any listener may have missed one.
 fn put(channels: &Channels, tau: Timestamp, record: Option<&Record>) {
     let is_concerned = |listener: &&Listener| listener.since < tau;
-    let Some((database, notifications)) = record.and_then(|one| stored::decode(&one.bytes)) else {
+    let Some((database, notifications)) = record.and_then(|one| stored::decode(one)) else {
         tracing::error!("could not deliver notifications; ending the sessions that listen");
         let listeners = channels.values().flat_map(BTreeMap::values).filter(is_concerned);
         return listeners.for_each(|listener| listener.mailbox.fail(Loss::NodeIsBehind));
@@ -322,7 +313,7 @@ fn put(channels: &Channels, tau: Timestamp, record: Option<&Record>) {
 
 #[cfg(test)]
 mod tests {
-    use protocol::{ClusterVersion, TransactionId};
+    use protocol::TransactionId;
 
     use super::*;
 
@@ -330,7 +321,7 @@ mod tests {
         let transaction = TransactionId(uuid::Uuid::nil());
         let sender = stored::Sender { transaction, process_id: 9, database };
         let encoded = stored::encode(channel, payload);
-        let writes = stored::writes(ClusterVersion::LATEST, [0; 16], sender, [&encoded]);
+        let writes = stored::writes([0; 16], sender, [&encoded]);
         stored::record_of(&stored::tests::decided(writes)).expect("a record")
     }
 

@@ -27,7 +27,6 @@
 //! Upholds: N1
 
 mod delivery;
-mod expiry;
 mod mailbox;
 pub mod stored;
 
@@ -40,7 +39,6 @@ use runtime::Clock;
 use serde::{Deserialize, Serialize};
 
 pub use delivery::{Listening, Notifications};
-pub use expiry::ROWS_KEPT;
 pub use mailbox::Mailbox;
 
 /// What a listener receives.

@@ -4,19 +4,15 @@
 //! channel and payload. The record is written as [markers](commit::export_markers), which are deletions
 //! with the data in their keys. Storage collects those with the row versions of their time.
 //!
-//! Nodes without [`Feature::ExpiringNotifications`] read the record from a row, which must be
-//! [deleted](super::expiry) later. Both forms are always accepted.
-//!
 //! ```text
-//!  marker:  index prefix ‖ row id (16) ‖ number of the part (4) ‖ part of the record
-//!  row:     index prefix ‖ row id (16)  →  record
+//!  index prefix ‖ row id (16) ‖ number of the part (4) ‖ part of the record
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
+use protocol::TransactionId;
 use protocol::key::{NOTIFICATION_TABLE, PREFIX_BYTES, PRIMARY_INDEX, prefix};
 use protocol::run::DecidedRun;
 use protocol::transaction::Write;
-use protocol::{ClusterVersion, Feature, Timestamp, TransactionId};
 use types::Oid;
 
 use super::Notification;
@@ -44,11 +40,6 @@ pub fn key(id: RowId) -> Bytes {
     [&key_prefix()[..], &id].concat().into()
 }
 
-/// The lower bound of the keys that were generated from `time` on.
-pub(super) fn key_at(time: Timestamp) -> Bytes {
-    [&key_prefix()[..], &time.0.to_be_bytes()].concat().into()
-}
-
 /// Encodes one notification for [`writes`].
 pub fn encode(channel: &str, payload: &str) -> Bytes {
     let mut bytes = BytesMut::new();
@@ -61,7 +52,6 @@ pub fn encode(channel: &str, payload: &str) -> Bytes {
 
 /// The writes that send the `encoded` notifications, in key order.
 pub fn writes<'a>(
-    version: ClusterVersion,
     id: RowId,
     sender: Sender,
     encoded: impl IntoIterator<Item = &'a Bytes>,
@@ -72,9 +62,6 @@ pub fn writes<'a>(
     record.put_u32(sender.database);
     encoded.into_iter().for_each(|one| record.put_slice(one));
     let key = key(id);
-    if !version.has(Feature::ExpiringNotifications) {
-        return vec![Write { key, value: Some(record.freeze()), class: None }];
-    }
     let marker = |(part, number): (&[u8], u32)| {
         let key = [&key[..], &number.to_be_bytes(), part].concat().into();
         Write { key, value: None, class: None }
@@ -82,26 +69,15 @@ pub fn writes<'a>(
     record.chunks(PART_BYTES).zip(0..).map(marker).collect()
 }
 
-/// The encoded notifications of a commit.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Record {
-    pub bytes: Vec<u8>,
-    /// The time in its key, if it is stored as a row.
-    pub row_time: Option<Timestamp>,
-}
-
-pub(super) fn record_of(writes: &DecidedRun) -> Option<Record> {
-    let (start, mut bytes) = (key_prefix(), Vec::new());
+/// The record of a commit, if it has one.
+pub(super) fn record_of(writes: &DecidedRun) -> Option<Vec<u8>> {
+    let (start, mut record) = (key_prefix(), Vec::new());
     for write in writes.system_writes() {
         let Some(rest) = write.key.strip_prefix(&start[..]) else { continue };
-        if let Some(row) = write.value {
-            let row_time = rest.first_chunk().map(|time| Timestamp(u64::from_be_bytes(*time)));
-            return Some(Record { bytes: row.to_vec(), row_time });
-        }
-        // The deletion of a row has a shorter key.
-        bytes.extend_from_slice(rest.get(size_of::<RowId>() + size_of::<u32>()..).unwrap_or(&[]));
+        // A shorter key is not a marker.
+        record.extend_from_slice(rest.get(size_of::<RowId>() + size_of::<u32>()..).unwrap_or(&[]));
     }
-    (!bytes.is_empty()).then_some(Record { bytes, row_time: None })
+    (!record.is_empty()).then_some(record)
 }
 
 /// The database and the notifications of a record; `None` if it is malformed.
@@ -133,7 +109,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn notification_record_round_trips_in_both_forms_and_rejects_truncation() {
+    fn notification_record_round_trips_and_rejects_truncation() {
         let sent = [("a", String::new()), ("ä", "x".repeat(3 * PART_BYTES))];
         let encoded: Vec<_> = sent.iter().map(|(channel, text)| encode(channel, text)).collect();
         let expected = sent.map(|(channel, payload)| Notification {
@@ -144,13 +120,12 @@ pub(super) mod tests {
         let transaction = TransactionId(uuid::Uuid::from_u128(7));
         let sender = Sender { transaction, process_id: 9, database: 5 };
         let id = (3_u128 << 64).to_be_bytes();
-        for (version, row) in [(ClusterVersion(5), Some(Timestamp(3))), (ClusterVersion(6), None)] {
-            let run = decided(writes(version, id, sender, &encoded));
-            let Record { bytes: record, row_time: time } = record_of(&run).expect("a record");
-            assert_eq!((decode(&record), time), (Some((5, expected.to_vec())), row));
-            assert_eq!(decode(&record[..record.len() - 1]), None);
+        let record = record_of(&decided(writes(id, sender, &encoded))).expect("a record");
+        assert_eq!(decode(&record), Some((5, expected.to_vec())));
+        assert_eq!(decode(&record[..record.len() - 1]), None);
+        for value in [Some(record.into()), None] {
+            let row = Write { key: key(id), value, class: None };
+            assert_eq!(record_of(&decided(vec![row])), None);
         }
-        let deletion = Write { key: key(id), value: None, class: None };
-        assert_eq!(record_of(&decided(vec![deletion])), None);
     }
 }

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use commit::errors;
 use commit::pending_reads::range_of_prefix;
 use commit::uncertain_reads::KeyRange;
+use protocol::Timestamp;
 use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
 use protocol::storage::ReadStorage;
 use protocol::transaction::{ConflictClass, Write};
-use protocol::{ClusterVersion, Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
@@ -135,12 +135,8 @@ impl Stored {
     }
 
     /// The writes with which DDL replaces the sequence's stored state.
-    pub fn overwrite(&self, version: ClusterVersion, sequence: Oid) -> Vec<Write> {
-        // DDL must conflict with concurrent reservations of sequence values. The `FENCE` key
-        // normally causes that conflict, but nodes of cluster version 1 do not check it. At that
-        // version, the write of the counter must therefore cause the conflict.
-        let counter = (!version.has(Feature::SequenceFences)).then_some(ConflictClass::Exclusive);
-        self.writes(sequence, counter, ConflictClass::Exclusive)
+    pub fn overwrite(&self, sequence: Oid) -> Vec<Write> {
+        self.writes(sequence, None, ConflictClass::Exclusive)
     }
 
     fn writes(

@@ -80,7 +80,7 @@ impl Drop for Departing {
 
 impl NodeRouter {
     /// Copies the shard's row locks to its next leader `to`. From now on, this node rejects lock
-    /// requests for the shard. Requires cluster version 3.
+    /// requests for the shard.
     pub async fn hand_over(self: Arc<Self>, shard: ShardId, to: u32) -> Departing {
         let (_sending, sent) = tokio::sync::watch::channel(());
         self.copies.lock().insert(shard, sent);

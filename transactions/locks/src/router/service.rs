@@ -20,7 +20,8 @@ impl NodeRouter {
         let announced = |(grant, others)| Response::Announced(grant, others);
         match request {
             Request::Acquire(request) => {
-                return self.server.acquire(&request).await.map(Response::Grant);
+                let (grant, _) = self.server.acquire(&request).await?;
+                return Some(Response::Grant(grant));
             }
             Request::Enqueue { request, ticket } => {
                 return Box::pin(self.serve_enqueue(request, ticket)).await.map(Response::Grant);

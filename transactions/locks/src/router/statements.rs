@@ -87,9 +87,7 @@ impl NodeRouter {
         let Some(parts) = self.divide(candidates) else { return Response::Done };
         let (mut calls, mut places) = (Vec::new(), Vec::new());
         for (node, Part { shards, positions, locks }) in parts {
-            // Another leader may have a free candidate, so a part of the candidates must not wait.
-            let awaits_commits = choice.awaits_commits && locks.len() == total;
-            let part = Choice { candidates: locks, awaits_commits, ..choice };
+            let part = Choice { candidates: locks, ..choice };
             calls.push(self.send(node, Request::Choose(part)));
             places.push((Target::Leader { node, shards }, positions));
         }

@@ -1,7 +1,7 @@
 //! Tests of waits, cancellation and leader transfers, on a cluster of three nodes.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use protocol::ClockReading;
@@ -18,8 +18,6 @@ struct SharedNetwork {
     stopped: Mutex<Vec<u32>>,
     /// While this is set, it lists the nodes to which requests were sent, and none answers.
     unanswered: Mutex<Option<Vec<u32>>>,
-    /// Whether the cluster version is below 6.
-    is_old: AtomicBool,
     sent: AtomicUsize,
 }
 
@@ -44,10 +42,6 @@ impl Network for View {
 
     fn is_distant(&self, node: u32) -> bool {
         node != self.0
-    }
-
-    fn wakes_waiters(&self) -> bool {
-        !self.1.is_old.load(Ordering::Relaxed)
     }
 
     fn send(&self, node: u32, request: Request) -> BoxFuture<Option<Response>> {
@@ -244,9 +238,8 @@ async fn table_lock_is_requested_from_all_nodes_before_any_answers() {
 /// Two such requests would deadlock if each kept the nodes that it had reached first.
 #[tokio::test]
 async fn waiting_table_lock_is_held_only_on_the_nodes_before_the_busy_one() {
-    for (busy, is_old) in (0..3).flat_map(|busy| [(busy, false), (busy, true)]) {
+    for busy in 0..3 {
         let cluster = Cluster::start();
-        cluster.network.is_old.store(is_old, Ordering::Relaxed);
         let clients: Vec<_> =
             cluster.routers.iter().map(|one| Client::start(one.clone())).collect();
         let (reader, ddl) = (clients[busy].handle(owner(1)), cluster.session(2));
@@ -383,21 +376,4 @@ async fn waiter_repeats_its_request_if_its_wake_or_its_leader_is_lost() {
     *cluster.network.leader.lock() = 1;
     assert_eq!(second.woken().await, None);
     assert_eq!(ask(&second, "a", Wait::Queue).await.status, Status::Granted);
-}
-
-#[tokio::test(start_paused = true)]
-async fn waiter_polls_and_is_listed_before_cluster_version_6() {
-    let cluster = Cluster::start();
-    cluster.network.is_old.store(true, Ordering::Relaxed);
-    let [one, other] = [1, 2].map(|id| cluster.session(id));
-    ask(&one, "a", Wait::No).await;
-    ask(&other, "b", Wait::No).await;
-    for (session, key) in [(&one, "b"), (&other, "a")] {
-        assert!(ask(session, key, Wait::Queue).await.is_waiting());
-        assert_eq!(session.woken().await, None);
-    }
-    let resolutions = crate::deadlock::search(&cluster.client.queues().await, |_| Vec::new());
-    assert_eq!(Vec::from_iter(resolutions.iter().map(|one| one.owner)), [owner(1)]);
-    let (grant, ()) = tokio::join!(ask(&other, "a", Wait::Queue), commit(&one, 3));
-    assert_eq!((grant.status, grant.horizon), (Status::Granted, Timestamp(3)));
 }

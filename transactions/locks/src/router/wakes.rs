@@ -151,7 +151,7 @@ impl NodeRouter {
 
     /// Serves [`Request::Enqueue`]. Returns `None` if the locks have moved to another leader.
     pub(super) async fn serve_enqueue(&self, request: Acquire, ticket: Ticket) -> Option<Grant> {
-        let (grant, wait) = self.server.enqueue(&request).await?;
+        let (grant, wait) = self.server.acquire(&request).await?;
         if let Some(wait) = wait.filter(|_| !Mutation::ForgetWake.is_active()) {
             self.spawn(|router| router.wake_later(&request, wait, ticket));
         }

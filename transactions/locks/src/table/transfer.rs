@@ -10,7 +10,6 @@ use super::{Claim, Lock, LockTable, RequestedKey, Waiter, cost};
 use crate::message::Owner;
 
 /// The holders and wait queues of a set of row locks, as they are sent to a shard's next leader.
-/// Requires cluster version 3.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RowLocks {
     /// The locks, in key order.

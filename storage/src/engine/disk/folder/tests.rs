@@ -29,13 +29,6 @@ fn read(folder: &Path) -> Result<Vec<u8>, EngineError> {
     Ok(value.unwrap_or_default().to_vec())
 }
 
-/// Opens the folder as release 0.4.0 does.
-fn read_with_fjall(folder: &Path) -> Vec<u8> {
-    let database = fjall::Database::builder(folder).worker_threads_unchecked(0).open().unwrap();
-    let rows = database.keyspace("versions", Default::default).unwrap();
-    rows.iter().flat_map(|pair| pair.into_inner().unwrap().1.to_vec()).collect()
-}
-
 fn files(folder: &Path) -> Files {
     let (mut found, mut rest) = (Files::new(), vec![folder.to_owned()]);
     while let Some(path) = rest.pop() {
@@ -83,20 +76,19 @@ fn flipped(bytes: &[u8], at: usize) -> Vec<u8> {
 
 #[test]
 fn interrupted_creation_of_a_storage_engine_starts_over() {
-    let steps = [LOCK, "0.jnl", "version", "keyspaces/0/v0", "library.new/lock", "keyspaces/1/v1"];
+    let steps = [LOCK, "0.jnl", "keyspaces/0/v0", "keyspaces/1/v1", "keyspaces/1/v.current"];
     for count in 0..=steps.len() {
         let folder = folder_of(&steps[..count].iter().map(|name| (name.into(), vec![])).collect());
         store(folder.path(), b"new");
         assert_eq!(read(folder.path()).unwrap(), b"new", "{:?}", &steps[..count]);
-        assert_eq!(read_with_fjall(folder.path()), b"new", "{:?}", &steps[..count]);
     }
 }
 
 #[test]
-fn any_one_damaged_file_without_rows_is_repaired_also_for_a_rollback() {
+fn any_one_damaged_file_without_rows_is_repaired() {
     let [old, new] = two_states(b"old", b"new");
     for (name, bytes) in new.iter().filter(|(name, _)| !name.starts_with(TABLES)) {
-        let misplaced = new[Path::new("keyspaces/0/current")].clone();
+        let misplaced = new[Path::new(if name == CURRENT { COPY } else { CURRENT })].clone();
         let mut damages = vec![None, Some(misplaced), old.get(name).cloned()];
         damages.extend([vec![0; bytes.len()], bytes[..bytes.len() / 2].to_vec()].map(Some));
         let places = [0, 10].into_iter().filter(|at| *at < bytes.len());
@@ -107,7 +99,6 @@ fn any_one_damaged_file_without_rows_is_repaired_also_for_a_rollback() {
             let state =
                 inspect(folder.path(), &options(), SmallFiles::Checked).unwrap().cleanup.state;
             assert!(matches!(state, State::Intact), "{name:?}, damage {number}");
-            assert_eq!(read_with_fjall(folder.path()), b"new", "{name:?}, damage {number}");
         }
     }
 }
@@ -158,13 +149,12 @@ fn engine_deletes_nothing_until_it_is_activated() {
 }
 
 #[test]
-fn rows_in_a_later_keyspace_survive_the_loss_of_the_list_of_keyspaces() {
+fn rows_are_found_in_the_last_keyspace() {
     let folder = folder_of(&two_states(b"old", b"new")[1]);
     let keyspace = |number: &str| folder.path().join(KEYSPACES).join(number);
     fs::rename(keyspace("1"), keyspace("3")).unwrap();
-    fs::remove_dir_all(keyspace("0")).unwrap();
+    fs::create_dir(keyspace("1")).unwrap();
     assert_eq!(read(folder.path()).unwrap(), b"new");
-    assert_eq!(read_with_fjall(folder.path()), b"new");
 }
 
 #[test]

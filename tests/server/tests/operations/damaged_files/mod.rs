@@ -74,7 +74,7 @@ async fn single_node_loses_nothing_to_common_damage() {
     let cases = [
         (MANIFEST, Damage::FlippedBit),
         ("quorate.json", Damage::FlippedBit),
-        ("storage/keyspaces/0/vN", Damage::ZeroedBlock),
+        ("storage/keyspaces/1/v.copy", Damage::ZeroedBlock),
         (SEGMENT, Damage::ZeroedEnd),
         (TABLE, Damage::MisplacedBlock),
         (SEGMENT, Damage::Short),

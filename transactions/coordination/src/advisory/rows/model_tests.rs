@@ -1,5 +1,5 @@
-//! Model check of the rows and keys with which advisory locks are committed, also while only some nodes
-//! know of the owners' rows. Every interleaving is explored.
+//! Model check of the rows and keys with which advisory locks are committed. Every interleaving is
+//! explored.
 //!
 //! Each session tries the lock once, and releases it if it got it. A change has two steps: it reads the
 //! rows, and it commits the writes of [`LockRows::writes`] unless their keys have a conflict.
@@ -16,12 +16,8 @@ const NAME: LockName = LockName { database: 5, class: 3, object: 7, part: 1 };
 enum Mutation {
     /// The grant key is not checked, which leaves the owner's row.
     SkipGrantKey,
-    /// The combined row is checked only by the commits that change it.
-    SkipCombinedRow,
     /// A grant of either mode conflicts with every other grant.
     ExclusiveGrantKey,
-    /// A conflict on the combined row also counts as another session's grant.
-    FailOnCombinedRow,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +29,6 @@ enum Violation {
     /// A try has failed, although all sessions request the shared mode.
     NeedlessFailure,
 }
-
-/// A session's mode, and whether its node knows of the feature.
-type Plan = (Mode, bool);
 
 #[derive(Clone, Default)]
 struct Session {
@@ -67,14 +60,14 @@ fn owner(session: usize) -> LockOwner {
 }
 
 struct Model<'a> {
-    plans: &'a [Plan],
+    modes: &'a [Mode],
     mutation: Option<Mutation>,
 }
 
 impl Model<'_> {
     fn explore(&self, state: &State) -> Result<u64, Violation> {
         let mut runs = u64::from(state.sessions.iter().all(|session| session.is_done));
-        for session in (0..self.plans.len()).filter(|one| !state.sessions[*one].is_done) {
+        for session in (0..self.modes.len()).filter(|one| !state.sessions[*one].is_done) {
             let mut next = state.clone();
             match next.sessions[session].change.take() {
                 Some((writes, snapshot)) => self.commit(&mut next, session, writes, snapshot)?,
@@ -86,24 +79,22 @@ impl Model<'_> {
     }
 
     fn prepare(&self, state: &mut State, session: usize) -> Result<(), Violation> {
-        let ((mode, has_feature), rows) = (self.plans[session], state.rows());
+        let mode = self.modes[session];
+        let rows = state.rows();
         let mut lock = rows.lock(|_| true);
         if state.sessions[session].is_holder {
             lock.release_scopes(owner(session), &[Scope::Session]);
         } else if !lock.try_acquire(owner(session), mode, Scope::Session) {
             return self.fail(state, session);
         }
-        let mut writes = rows.writes(NAME, &lock, has_feature);
+        let mut writes = rows.writes(NAME, &lock);
         match self.mutation {
             Some(Mutation::SkipGrantKey) => writes.retain(|one| one.key != grant_key(NAME)),
-            Some(Mutation::SkipCombinedRow) => writes.retain(|one| {
-                one.key != lock_key(NAME) || one.class != Some(ConflictClass::KeyShare)
-            }),
             Some(Mutation::ExclusiveGrantKey) => {
                 let grants = writes.iter_mut().filter(|one| one.key == grant_key(NAME));
                 grants.for_each(|one| one.class = Some(ConflictClass::Exclusive));
             }
-            Some(Mutation::FailOnCombinedRow) | None => {}
+            None => {}
         }
         state.sessions[session].change = Some((writes, state.commits.len()));
         Ok(())
@@ -111,7 +102,7 @@ impl Model<'_> {
 
     fn fail(&self, state: &mut State, session: usize) -> Result<(), Violation> {
         state.sessions[session].is_done = true;
-        let has_exclusive = self.plans.iter().any(|(mode, _)| *mode == Exclusive);
+        let has_exclusive = self.modes.contains(&Exclusive);
         if has_exclusive { Ok(()) } else { Err(Violation::NeedlessFailure) }
     }
 
@@ -129,8 +120,7 @@ impl Model<'_> {
         };
         let refused = Vec::from_iter(writes.iter().filter(conflicts).map(|one| one.key.clone()));
         if !refused.is_empty() {
-            let is_overtaken = refused.contains(&grant_key(NAME))
-                || self.mutation == Some(Mutation::FailOnCombinedRow);
+            let is_overtaken = refused.contains(&grant_key(NAME));
             let fails = is_overtaken && !state.sessions[session].is_holder;
             return if fails { self.fail(state, session) } else { Ok(()) };
         }
@@ -147,9 +137,9 @@ impl Model<'_> {
     }
 
     fn check_holders(&self, state: &State) -> Result<(), Violation> {
-        let (lock, all) = (state.rows().lock(|_| true), 0..self.plans.len());
+        let (lock, all) = (state.rows().lock(|_| true), 0..self.modes.len());
         let holders = Vec::from_iter(all.clone().filter(|one| state.sessions[*one].is_holder));
-        if holders.len() > 1 && holders.iter().any(|one| self.plans[*one].0 == Exclusive) {
+        if holders.len() > 1 && holders.iter().any(|one| self.modes[*one] == Exclusive) {
             return Err(Violation::NoExclusion);
         }
         match all.filter(|one| lock.is_held_by(owner(*one))).eq(holders) {
@@ -159,30 +149,46 @@ impl Model<'_> {
     }
 }
 
-/// Returns the number of complete interleavings, or the first violation.
-fn check(plans: &[Plan], mutation: Option<Mutation>) -> Result<u64, Violation> {
-    let sessions = vec![Session::default(); plans.len()];
-    Model { plans, mutation }.explore(&State { sessions, ..State::default() })
+/// Returns the number of complete interleavings, or the first violation. The first
+/// `combined_holders` sessions begin with the lock, in the combined row.
+fn check(
+    modes: &[Mode],
+    combined_holders: usize,
+    mutation: Option<Mutation>,
+) -> Result<u64, Violation> {
+    let mut state = State { sessions: vec![Session::default(); modes.len()], ..State::default() };
+    let mut combined = Lock::default();
+    for (session, mode) in modes.iter().enumerate().take(combined_holders) {
+        assert!(combined.try_acquire(owner(session), *mode, Scope::Session));
+        state.sessions[session].is_holder = true;
+    }
+    let Write { key, value, .. } = write(lock_key(NAME), &combined, None);
+    state.table.extend(value.map(|value| (key, value)));
+    Model { modes, mutation }.explore(&state)
 }
 
 #[test]
-fn advisory_lock_rows_exclude_in_all_interleavings_of_both_formats() {
-    let plans = [(Shared, true), (Shared, false), (Exclusive, true), (Exclusive, false)];
-    let pairs = plans.into_iter().flat_map(|one| plans.map(|other| vec![one, other]));
-    for plans in pairs.chain([plans[..3].to_vec()]) {
-        let result = check(&plans, None);
-        assert!(result.is_ok_and(|runs| runs > 1), "{plans:?}: {result:?}");
+fn advisory_lock_rows_exclude_in_all_interleavings() {
+    for (modes, combined_holders) in [
+        (&[Shared, Shared][..], 0),
+        (&[Exclusive, Exclusive], 0),
+        (&[Shared, Shared, Exclusive], 0),
+        (&[Exclusive, Shared, Exclusive], 1),
+        (&[Shared, Shared, Exclusive], 1),
+        (&[Shared, Shared, Shared], 2),
+        (&[Shared, Shared, Exclusive], 2),
+    ] {
+        let result = check(modes, combined_holders, None);
+        assert!(result.is_ok_and(|runs| runs > 1), "{modes:?}, {combined_holders}: {result:?}");
     }
 }
 
 #[test]
 fn advisory_lock_model_detects_each_wrong_key() {
     for (mutation, other, violation) in [
-        (Mutation::SkipGrantKey, (Exclusive, true), Violation::NoExclusion),
-        (Mutation::SkipCombinedRow, (Exclusive, false), Violation::NoExclusion),
-        (Mutation::ExclusiveGrantKey, (Shared, true), Violation::NeedlessFailure),
-        (Mutation::FailOnCombinedRow, (Shared, false), Violation::NeedlessFailure),
+        (Mutation::SkipGrantKey, Exclusive, Violation::NoExclusion),
+        (Mutation::ExclusiveGrantKey, Shared, Violation::NeedlessFailure),
     ] {
-        assert_eq!(check(&[(Shared, true), other], Some(mutation)), Err(violation), "{mutation:?}");
+        assert_eq!(check(&[Shared, other], 0, Some(mutation)), Err(violation), "{mutation:?}");
     }
 }

@@ -11,7 +11,6 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use commit::Committer;
 use coordination::notifications::{Host, Mutation, Notifications};
@@ -31,13 +30,12 @@ use crate::trace::Trace;
 pub const SUBJECT: Subject = Subject {
     name: "notifications",
     bugs: BUGS,
-    marks: &[HEARD_LATE, UNLISTEN_FAILED, ROW_STORED],
+    marks: &[HEARD_LATE, UNLISTEN_FAILED],
     new: || Arc::new(Shared::default()),
 };
 
 const HEARD_LATE: &str = "notifications: heard a second after the commit";
 const UNLISTEN_FAILED: &str = "notifications: UNLISTEN rolled back";
-const ROW_STORED: &str = "notifications: stored as a row";
 
 const BUGS: &[Bug] = &[
     Bug {
@@ -71,8 +69,6 @@ const BUGS: &[Bug] = &[
 ];
 
 const CHANNELS: [&str; 3] = ["a", "b", "c"];
-/// Short, so that rows expire during a simulation.
-const ROWS_KEPT: Duration = Duration::from_secs(4);
 
 /// A notification: the number of its transaction, and its place in that.
 type Sent = (u64, usize);
@@ -133,7 +129,7 @@ impl Workload for Shared {
     fn start(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {
         let (runtime, notifications) = (Handle::current(), Arc::new(Notifications::default()));
         let subscribed_at = node.member.subscribe(Arc::<Notifications>::downgrade(&notifications));
-        let task = notifications.clone().start(node.clone(), subscribed_at, ROWS_KEPT);
+        let task = notifications.clone().start(node.clone(), subscribed_at);
         fibers::spawn(&runtime, || fibers::block_on(task));
         let client = |stream| Client {
             node: node.clone(),

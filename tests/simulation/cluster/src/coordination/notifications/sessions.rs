@@ -8,13 +8,13 @@ use commit::{new_commit_id, request_at};
 use coordination::notifications::stored::{self, Sender};
 use coordination::notifications::{Host, ListenAction, Mailbox, Notifications};
 use parking_lot::Mutex;
+use protocol::Timestamp;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ScanRequest};
-use protocol::{ClusterVersion, Timestamp};
 use simulation_core::random::Random;
 use tokio::time::{sleep, timeout};
 
-use super::{CHANNELS, Heard, ROW_STORED, Record, Session, Subscription, UNLISTEN_FAILED};
+use super::{CHANNELS, Heard, Record, Session, Subscription, UNLISTEN_FAILED};
 use crate::clock::START;
 use crate::fibers::block_on;
 use crate::large::Stage;
@@ -23,8 +23,6 @@ use crate::world::INITIAL_COMMIT;
 
 const DATABASE: u32 = 5;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The last cluster version that stores notifications as rows.
-const ROW_VERSION: ClusterVersion = ClusterVersion(5);
 
 pub(super) struct Client {
     pub node: Arc<Node>,
@@ -57,7 +55,7 @@ impl Client {
     }
 
     /// Commits a notification on each of `channels`. Returns the transaction's number if that is acknowledged.
-    fn notify(&mut self, channels: Vec<&'static str>, version: ClusterVersion) -> Option<u64> {
+    fn notify(&mut self, channels: Vec<&'static str>) -> Option<u64> {
         let (committer, mut record) = (&self.node.committer, self.record.lock());
         let number = record.sent.len() as u64;
         record.sent.insert(number, channels.clone());
@@ -71,13 +69,10 @@ impl Client {
         let now = self.node.clock().now().latest;
         let sender = Sender { transaction: new_commit_id(now), process_id: 0, database: DATABASE };
         let id = (u128::from(now.0) << 64 | u128::from(number)).to_be_bytes();
-        let writes = stored::writes(version, id, sender, &encoded);
+        let writes = stored::writes(id, sender, &encoded);
         let committing = committer.commit_visibly(request_at(sender.transaction, snapshot, writes));
         let tau = block_on(timeout(COMMIT_TIMEOUT, committing)).ok()?.ok()?;
         block_on(self.notifications.deliver_after_commit(&*self.node, 0, snapshot, tau));
-        if version == ROW_VERSION {
-            self.node.trace.mark(ROW_STORED);
-        }
         Some(number)
     }
 
@@ -86,8 +81,7 @@ impl Client {
         while self.setup.stage() == Stage::Running {
             let count = self.random.between(1, 3);
             let channels = (0..count).map(|_| self.random.pick(&CHANNELS)).collect();
-            let has_old_nodes = self.random.per_mille(100);
-            self.notify(channels, if has_old_nodes { ROW_VERSION } else { ClusterVersion::LATEST });
+            self.notify(channels);
             self.pause(500);
         }
     }
@@ -209,7 +203,7 @@ impl Client {
         self.change(mailbox, &CHANNELS.map(|name| ListenAction::Begin(name.to_owned())), true);
         let last = loop {
             self.pause(100);
-            if let Some(number) = self.notify(vec![CHANNELS[0]], ClusterVersion::LATEST) {
+            if let Some(number) = self.notify(vec![CHANNELS[0]]) {
                 break (number, 0);
             }
         };

@@ -13,9 +13,9 @@ use crate::trace::Trace;
 /// The number of the transaction whose notifications `commit` sends.
 fn number_of(commit: &DecidedTransaction) -> Option<u64> {
     commit.writes.system_writes().find_map(|write| {
-        let (id, rest): (&RowId, _) =
+        let (id, _): (&RowId, _) =
             write.key.strip_prefix(&key_prefix()[..])?.split_first_chunk()?;
-        (write.value.is_some() || !rest.is_empty()).then(|| u128::from_be_bytes(*id) as u64)
+        Some(u128::from_be_bytes(*id) as u64)
     })
 }
 
