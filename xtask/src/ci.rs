@@ -39,7 +39,7 @@ const PLAIN_AREAS: &str = "--only=conflict,copy,dml,joins,temporary,windows";
 /// The options that select what to run instead of the default (base) tier of tests.
 #[derive(Args, Default)]
 pub struct Options {
-    /// Run each crate's own tests, the simulators, and the generators that need no PostgreSQL.
+    /// Run each crate's own tests, the simulator, and the generators that need no PostgreSQL.
     #[arg(long)]
     unit: bool,
     /// Run the fault tests: real nodes and clusters under kills, cut links, bad clocks and failing
@@ -160,7 +160,7 @@ impl Run {
         match tiers {
             [Tier::Base] => build
                 .args(Tier::Base.cargo_targets())
-                .args(["--package=simulation-core", "--bin=simulation-core"]),
+                .args(["--package=simulation-cluster", "--bin=simulation-cluster"]),
             // `tests/run failover` starts this example of the Rust driver.
             _ if tiers.contains(&Tier::Compat) || tiers.contains(&Tier::Unit) => {
                 build.args(["--workspace", "--tests", "--example=transfers"])
@@ -179,9 +179,9 @@ impl Run {
             Tier::Base => combine([
                 rust("base tests", 210),
                 self.differential("stored corpus", 90, "diff-postgres --stored"),
-                self.timings.measure("simulation of the commit protocol", 10, short_simulation),
+                self.timings.measure("short simulation", 15, short_simulation),
             ]),
-            Tier::Unit => combine([rust("unit tests and simulators", 390), self.generators()]),
+            Tier::Unit => combine([rust("unit tests and simulator", 390), self.generators()]),
             Tier::Faults => rust("fault tests", 540),
             Tier::Compat => {
                 combine([rust("tests that need set-up", 120), self.protocol(), self.clients()])
@@ -280,7 +280,7 @@ impl Run {
 }
 
 fn short_simulation() -> Outcome {
-    quoted_step(Command::new(target_folder().join("debug/simulation-core")).arg("--seeds=4000"))
+    quoted_step(Command::new(target_folder().join("debug/simulation-cluster")).arg("--seeds=6"))
 }
 
 fn style() -> Outcome {

@@ -106,8 +106,7 @@ impl Runner {
 pub fn build_test_programs() -> Result<(), String> {
     let mut build = cargo();
     build.args(["build", "--workspace", "--examples"]);
-    let programs =
-        ["consistency", "differential", "shapes", "simulation-cluster", "simulation-core"];
+    let programs = ["consistency", "differential", "shapes", "simulation-cluster"];
     build.args(programs.map(|program| format!("--bin={program}")));
     step(&mut build)?;
     crate::bench::build()?;

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: runs the simulators of `tests/simulation`, or replays a seed.
+//! `cargo xtask sim`: runs the cluster simulator, or replays a seed.
 
 use std::process::Command;
 
@@ -17,30 +17,29 @@ pub struct Options {
     seed: Option<u64>,
     #[arg(long, default_value_t = 2)]
     threads: usize,
-    /// Simulate whole nodes (tests/simulation/cluster) instead of only the commit protocol's state
-    /// machines.
-    #[arg(long)]
-    cluster: bool,
-    /// With --cluster: the mix of faults to inject, as a name from tests/simulation/plans or as a
+    /// A scenario, or the mix of faults to inject, as a name from tests/simulation/plans or as a
     /// path.
-    #[arg(long, requires = "cluster")]
+    #[arg(long)]
     plan: Option<String>,
-    /// With --cluster: run each seed twice and compare the event traces, to check determinism.
-    #[arg(long, requires = "cluster")]
+    /// Run each seed twice and compare the event traces, to check determinism.
+    #[arg(long)]
     twice: bool,
-    /// With --cluster: use the tests' build instead of an optimized one, which is slow to compile.
-    #[arg(long, requires = "cluster")]
+    /// Use the tests' build instead of an optimized one, which is slow to compile.
+    #[arg(long)]
     debug: bool,
+    /// Run every scenario, with and without each of its mutants.
+    #[arg(long)]
+    scenarios: bool,
     /// Enable each mutant (a deliberately injected bug) in turn, and print which checkers detect it.
     #[arg(long)]
     mutants: bool,
 }
 
 pub fn run(options: &Options) -> Result<(), String> {
-    let package = if options.cluster { "simulation-cluster" } else { "simulation-core" };
+    let package = "simulation-cluster";
     // A seed produces the same events in both profiles, so a replay need not wait for the optimized
     // build.
-    let mut program = if options.cluster && options.seed.is_none() && !options.debug {
+    let mut program = if options.seed.is_none() && !options.debug {
         let mut optimized = cargo();
         optimized.args(["run", "--quiet", "--package", package, "--profile", "simulation", "--"]);
         optimized
@@ -60,6 +59,9 @@ pub fn run(options: &Options) -> Result<(), String> {
     } else {
         program.arg("--seeds").arg(options.seeds.to_string());
         program.arg("--first").arg(options.first.to_string());
+    }
+    if options.scenarios {
+        program.arg("--scenarios");
     }
     if options.mutants {
         program.arg("--mutants");

@@ -14,7 +14,7 @@ use serde_json::Value;
 pub enum Tier {
     /// Tests of the server that need only Rust and a C compiler, and compile little else.
     Base,
-    /// Each crate's own tests, and the simulators.
+    /// Each crate's own tests, and the simulator.
     Unit,
     /// Tests that inject faults into real nodes.
     Faults,

@@ -7,6 +7,8 @@
 //! [`install`], and uses its seed to decide which faults fire. Without debug assertions no fault is
 //! injected, and the calls compile to nothing.
 
+use protocol::journal::BoxFuture;
+
 /// Whether this build can inject faults.
 pub const ENABLED: bool = cfg!(debug_assertions);
 
@@ -123,6 +125,8 @@ impl Mark {
 pub trait FaultInjector: Send + Sync {
     fn fires(&self, site: Site) -> bool;
     fn reached(&self, mark: Mark);
+    /// How often each task yields before it starts.
+    fn start_yields(&self) -> u32;
 }
 
 static INSTALLED: std::sync::OnceLock<Box<dyn FaultInjector>> = std::sync::OnceLock::new();
@@ -144,4 +148,18 @@ pub fn reached(mark: Mark) {
     if ENABLED && let Some(injector) = INSTALLED.get() {
         injector.reached(mark);
     }
+}
+
+/// Makes a new task yield as often as the injector asks, which changes the order of tasks.
+pub fn delay_start<T: 'static>(task: BoxFuture<T>) -> BoxFuture<T> {
+    let yields = if ENABLED { INSTALLED.get().map_or(0, |it| it.start_yields()) } else { 0 };
+    if yields == 0 {
+        return task;
+    }
+    Box::pin(async move {
+        for _ in 0..yields {
+            crate::inline::yield_now().await;
+        }
+        task.await
+    })
 }

@@ -32,6 +32,8 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::fault_injection::delay_start;
+
 /// The maximum number of polls in one scope. The tasks that are still ready go to their hosts.
 const POLLS_MAX: usize = 512;
 
@@ -56,7 +58,7 @@ fn spawn_boxed<T: Send + 'static>(future: BoxFuture<T>) -> JoinHandle<T> {
     let (sender, mut output) = oneshot::channel();
     // The send fails only if the host has been dropped.
     let future = Box::pin(async move { drop(sender.send(future.await)) });
-    let host = Host(Task::new(Handle::current(), future, true));
+    let host = Host(Task::new(Handle::current(), delay_start(future), true));
     tokio::spawn(async move {
         host.await;
         output.try_recv().expect("the task has completed")
@@ -66,7 +68,7 @@ fn spawn_boxed<T: Send + 'static>(future: BoxFuture<T>) -> JoinHandle<T> {
 /// Starts an inline task and polls it in a scope on this thread. The task gets a host on `runtime`
 /// only when it needs one.
 pub fn start(runtime: &Handle, future: BoxFuture<()>) {
-    let task = Task::new(runtime.clone(), future, false);
+    let task = Task::new(runtime.clone(), delay_start(future), false);
     run(|| READY.with_borrow_mut(|ready| ready.push_back(task)));
 }
 

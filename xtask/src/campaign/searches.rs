@@ -32,9 +32,9 @@ pub fn all<'a>(groups: &[Group<'a>]) -> impl Iterator<Item = &'a Search> {
 }
 
 const SHORT: &[Search] = &[
-    search("sim-core", 30, "cargo xtask sim --first {seed} --seeds 20000"),
+    search("sim-scenarios", 60, "cargo xtask sim --debug --scenarios --first {seed} --seeds 1"),
     search("queries", 45, "cargo xtask diff-postgres --random --seed {seed} --rounds 14"),
-    search("sim-cluster", 120, "cargo xtask sim --cluster --debug --first {seed} --seeds 40"),
+    search("sim-cluster", 120, "cargo xtask sim --debug --first {seed} --seeds 40"),
     search("histories", 150, "cargo xtask blackbox --seed {seed} --nemeses mixed,mixed-links"),
     search("changes", 60, "cargo xtask diff-postgres --random-changes --seed {seed} --rounds 20"),
     search("programs", 60, "cargo xtask diff-postgres --programs --seed {seed} --rounds 40"),
@@ -66,26 +66,14 @@ const SHORT: &[Search] = &[
     ),
     search("ddl", 90, "cargo xtask concurrent-ddl --seed {seed} --rounds 300"),
     search("imports", 90, "cargo xtask imports --seed {seed} --rounds 20"),
-    search(
-        "sim-large",
-        150,
-        "cargo xtask sim --cluster --debug --plan large --first {seed} --seeds 16",
-    ),
-    search(
-        "sim-damage",
-        60,
-        "cargo xtask sim --cluster --debug --plan damage --first {seed} --seeds 40",
-    ),
+    search("sim-large", 150, "cargo xtask sim --debug --plan large --first {seed} --seeds 16"),
+    search("sim-damage", 60, "cargo xtask sim --debug --plan damage --first {seed} --seeds 40"),
     search(
         "sim-old-copies",
         60,
-        "cargo xtask sim --cluster --debug --plan old-copies --first {seed} --seeds 40",
+        "cargo xtask sim --debug --plan old-copies --first {seed} --seeds 40",
     ),
-    search(
-        "sim-tenants",
-        60,
-        "cargo xtask sim --cluster --debug --plan tenants --first {seed} --seeds 16",
-    ),
+    search("sim-tenants", 60, "cargo xtask sim --debug --plan tenants --first {seed} --seeds 16"),
     search(
         "histories-locking",
         90,
@@ -161,6 +149,7 @@ const TIMED: &[Search] = &[
 const LONG: &[Search] = &[
     search("contexts", 900, "cargo xtask diff-postgres --contexts function,procedure,trigger"),
     search("long-tier", 2100, "cargo xtask test --long"),
+    search("sim-yielding", 400, "SIMULATION_YIELDS=1 cargo test --package simulation-cluster"),
     search(
         "bad-days",
         500,

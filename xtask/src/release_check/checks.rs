@@ -87,14 +87,8 @@ pub const CHECKS: &[Step] = &[
     ),
     step("divided", 60, "cargo xtask diff-postgres --stored --divided --only aggregates,dml,joins")
         .gives(&[Row("divided", &[])]),
-    step("sim-cluster", 90, "cargo xtask sim --cluster --debug --first 100 --seeds 20")
+    step("sim-cluster", 90, "cargo xtask sim --debug --first 100 --seeds 20")
         .gives(&[Row("sim-cluster", SIMULATED)]),
-    step("sim-core", 40, "cargo xtask sim --seeds 20000").gives(&[Row(
-        "sim-core",
-        &[("{} seeds, {} steps", "no violation in {0} seeds and {1} steps")],
-    )]),
-    step("mutants", 40, "cargo xtask sim --mutants --seeds 10000")
-        .gives(&[Row("mutants", &[("| {} | {} of {} |", "all {n} mutants are detected")])]),
     step("imports", 60, "cargo xtask imports --seed 1 --rounds 10").gives(&[Row(
         "imports",
         &[(

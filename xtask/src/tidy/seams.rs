@@ -60,9 +60,8 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tools/console/",
             "node/",
             "clients/",
-            // These files read the clock to measure how long a batch of simulations takes. The
+            // This file reads the clock to measure how long a batch of simulations takes. The
             // simulation itself reads no clock.
-            "tests/simulation/core/src/main.rs",
             "tests/simulation/cluster/src/main.rs",
             // These files may read the tokio runtime's clock, which shows simulated time.
             "tests/simulation/cluster/src/clock.rs",

@@ -11,8 +11,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use runtime::fault_injection::{Mark, Site};
 
+use crate::fault_injection::{YIELDS_VARIABLE, start_yields};
 use crate::plan::MUTANTS;
 use crate::verdict::Outcome;
+use crate::world::scenarios::{COMPLETE, table};
 
 /// The time limit for simulating one seed, which catches livelocks. A normal simulation takes a few
 /// CPU seconds.
@@ -99,7 +101,11 @@ impl CampaignOptions {
 pub fn replay_command(seed: u64, plan: Option<&str>, mutant: Option<usize>) -> String {
     let plan = plan.map(|plan| format!(" --plan {plan}")).unwrap_or_default();
     let mutant = mutant.map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
-    format!("cargo run -p simulation-cluster -- --seed {seed}{plan}{mutant} --trace")
+    let yields = match start_yields() {
+        0 => String::new(),
+        count => format!("{YIELDS_VARIABLE}={count} "),
+    };
+    format!("{yields}cargo run -p simulation-cluster -- --seed {seed}{plan}{mutant} --trace")
 }
 
 /// The combined results of simulating many seeds.
@@ -304,6 +310,40 @@ pub fn mutants(options: &CampaignOptions) -> (String, bool) {
         ));
     }
     (text, all)
+}
+
+/// Runs each scenario, or the one that `options` names, with every seed: once as it is, and once with
+/// each of its mutants. Returns a description of each run that ends in an unexpected way.
+pub fn scenarios(options: &CampaignOptions) -> Vec<String> {
+    let correct = table::scenarios().map(|scenario| (scenario, None));
+    let broken = table::CASES.iter().map(|(mutant, scenario, fault)| {
+        let place = MUTANTS.iter().position(|(_, known)| known == mutant);
+        (*scenario, Some((place.expect("every mutant has a description"), *fault)))
+    });
+    let mut problems = Vec::new();
+    for (scenario, case) in correct.chain(broken) {
+        if options.plan.as_ref().is_some_and(|name| name != scenario.name) {
+            continue;
+        }
+        let options = CampaignOptions {
+            plan: Some(scenario.name.to_owned()),
+            mutant: case.map(|(place, _)| place),
+            ..options.clone()
+        };
+        for seed in options.first..options.first + options.seeds {
+            let Outcome { faults, marks, .. } = run_in_child(&options, seed);
+            let expected = match case {
+                None if faults.is_empty() && marks.contains_key(COMPLETE) => continue,
+                None => "no fault".to_owned(),
+                Some((_, fault)) if faults.iter().any(|one| one.starts_with(fault)) => continue,
+                Some((place, fault)) => format!("`{fault}` for `{}`", MUTANTS[place].0),
+            };
+            let found = &faults[..faults.len().min(3)];
+            let replay = options.replay_command(seed);
+            problems.push(format!("expected {expected}, found {found:?}\n  replay: {replay}"));
+        }
+    }
+    problems
 }
 
 #[cfg(test)]

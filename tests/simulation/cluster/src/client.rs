@@ -1,6 +1,10 @@
 //! Simulated clients. Each runs transactions in sequence and records its requests and their
 //! results.
 
+pub mod history;
+pub mod request;
+pub mod work;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
@@ -15,13 +19,13 @@ use checkers::oracle::{ClientEvent, Observation};
 use parking_lot::Mutex;
 use protocol::Timestamp;
 use protocol::transaction::{Outcome, Refusal};
-use simulation_core::plan::MILLI;
-use simulation_core::random::Random;
-use simulation_core::verdict::TransactionRecord;
-use simulation_core::work::{self, Intents, Kind, Step};
 
+use self::history::TransactionRecord;
+use self::work::{Intents, Kind, Step};
+use crate::clock::MILLI;
 use crate::net::{Net, Port, Socket};
 use crate::plan::{Mutant, Plan};
+use crate::random::Random;
 use crate::session::{Request, Response, receive, send};
 use crate::trace::Trace;
 

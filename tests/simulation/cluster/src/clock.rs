@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use protocol::{ClockReading, Timestamp};
 use runtime::Clock;
-use simulation_core::plan::SECOND;
+
+pub const MICRO: u64 = 1_000;
+pub const MILLI: u64 = 1_000_000;
+pub const SECOND: u64 = 1_000_000_000;
 
 /// The timestamp at which a simulation starts.
 pub const START: u64 = 1_000 * SECOND;

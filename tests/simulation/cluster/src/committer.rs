@@ -17,13 +17,14 @@ use protocol::slots::SlotSet;
 use protocol::storage::{ReadError, ReadStorage};
 use protocol::transaction::{CommitRequest, ConflictClass, Outcome, TransactionStatus};
 use protocol::{ClusterVersion, Timestamp, TransactionId};
-use simulation_core::random::Random;
 use storage::scattered::{ReplicaRequest, ReplicaResponse, Replicas, Scattered};
 use tokio::runtime::Handle;
 
 use crate::fibers;
 use crate::node::Setup;
+use crate::random::Random;
 use crate::trace::Trace;
+use crate::trap::Trap;
 
 /// Returns the node's storage as SQL would see it, and its committer. Both may block, so they must
 /// be used in a fiber.
@@ -34,8 +35,12 @@ pub fn connect(member: &Arc<Member>, setup: &Setup) -> (Arc<dyn ReadStorage>, Ar
     let storage = Arc::new(StagedStorage::new(Arc::new(rows)));
     let (clock, node) = (member.clock().clone(), Arc::new(View(member.clone())));
     let random = Mutex::new(setup.random(0));
-    let commit =
-        Arc::new(Unreliable { member: member.clone(), random, trace: setup.trace.clone() });
+    let commit = Arc::new(Unreliable {
+        member: member.clone(),
+        random,
+        trap: setup.trap.clone(),
+        trace: setup.trace.clone(),
+    });
     let guard = StagedConflictCheck {
         commit,
         storage: storage.clone(),
@@ -156,11 +161,15 @@ impl Replicas for FiberReplicas {
 struct Unreliable {
     member: Arc<Member>,
     random: Mutex<Random>,
+    trap: Arc<Trap>,
     trace: Trace,
 }
 
 impl Commit for Unreliable {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
+        if let Some(outcome) = self.trap.catch(&request) {
+            return outcome;
+        }
         let (member, mut random) = (self.member.clone(), self.random.lock());
         if !self.trace.is_fault_phase() {
             return member.commits().commit(request);
@@ -184,7 +193,7 @@ impl Commit for Unreliable {
         }
         self.trace.mark("large: reply lost");
         if !overlaps || random.per_mille(500) {
-            tokio::spawn(deciding);
+            runtime::spawn(deciding);
         }
         Box::pin(async move {
             // A status query relies on this wait, which the commit service also makes.

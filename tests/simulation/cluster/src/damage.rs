@@ -14,6 +14,7 @@
 mod old_copy;
 mod oracle;
 mod several;
+mod wal_files;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,12 +22,14 @@ use std::path::{Path, PathBuf};
 use journal::LogFailure;
 use journal::log::{end_file, last_batch_offset};
 use runtime::files::{Files, SimulatedFiles};
-use simulation_core::plan::MILLI;
-use simulation_core::random::Random;
 
 pub(crate) use self::old_copy::{Directory, is_refused};
+pub(crate) use self::several::checkpoint;
+pub(crate) use self::wal_files::WalFiles;
+use crate::clock::MILLI;
 use crate::faults::Action;
 use crate::platform::JOURNAL;
+use crate::random::Random;
 use crate::world::World;
 
 const HEADER_BYTES: usize = 4096;

@@ -8,10 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use runtime::fault_injection::{self, FaultInjector, Mark, Site};
-use simulation_core::random::Random;
 
 use crate::plan::Plan;
+use crate::random::Random;
 use crate::trace::Trace;
+
+/// The environment variable that says how often each task yields before it starts. It gives every
+/// seed another order of tasks, on which no test may depend.
+pub const YIELDS_VARIABLE: &str = "SIMULATION_YIELDS";
+
+/// The value of [`YIELDS_VARIABLE`], which is zero by default.
+pub fn start_yields() -> u32 {
+    std::env::var(YIELDS_VARIABLE).map_or(0, |text| text.parse().expect("a number of yields"))
+}
 
 /// Whether the machine that is running must lose power at the end of this tick.
 static POWER_FAILS: AtomicBool = AtomicBool::new(false);
@@ -24,7 +33,7 @@ pub fn take_power_loss() -> bool {
 struct SeededInjector {
     random: Mutex<Random>,
     on: [bool; Site::ALL.len()],
-
+    start_yields: u32,
     trace: Trace,
 }
 
@@ -42,6 +51,10 @@ impl FaultInjector for SeededInjector {
 
     fn reached(&self, mark: Mark) {
         self.trace.mark(mark.name());
+    }
+
+    fn start_yields(&self) -> u32 {
+        self.start_yields
     }
 }
 
@@ -66,7 +79,8 @@ pub fn install(plan: &Plan, trace: Trace) {
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
     let may = !["calm", "transit"].contains(&plan.mix.as_str());
     let on = Site::ALL.map(|_| random.per_mille(250) && may);
-    let injector = SeededInjector { random: Mutex::new(random), on, trace };
+    let injector =
+        SeededInjector { random: Mutex::new(random), on, start_yields: start_yields(), trace };
     // Ignore the error if an injector is already installed. That happens only in tests that create
     // a second `World` in one process, and they need no injector.
     let _ = fault_injection::install(Box::new(injector));

@@ -2,9 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use simulation_core::plan::{MILLI, SECOND};
-
 use crate::client::CLIENTS;
+use crate::clock::{MILLI, SECOND};
 use crate::net::Link;
 use crate::world::World;
 

@@ -9,7 +9,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use corosensei::{Coroutine, CoroutineResult, Yielder};
+use runtime::fault_injection::delay_start;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// What [`block_on`] needs of the fiber that calls it.
 struct Running<'a> {
@@ -50,7 +52,7 @@ impl Future for Fiber {
 pub fn spawn(runtime: &Handle, work: impl FnOnce() + Send + 'static) {
     // A coroutine copies its closure to the new stack, and refuses a large one.
     let work = Box::new(work);
-    runtime.spawn(async {
+    runtime.spawn(delay_start(Box::pin(async {
         let waker = std::future::poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let run = move |yielder: &Yielder<(), ()>, ()| {
             let running = Running { yielder, waker };
@@ -59,7 +61,16 @@ pub fn spawn(runtime: &Handle, work: impl FnOnce() + Send + 'static) {
         };
         let fiber = Fiber(Coroutine::new(run));
         fiber.await;
-    });
+    })));
+}
+
+/// Starts `work` in a new fiber of the current runtime. The future gives its result.
+pub fn run<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> + Send {
+    let (sender, result) = oneshot::channel();
+    spawn(&Handle::current(), move || drop(sender.send(work())));
+    async { result.await.expect("the fiber ends only with its process") }
 }
 
 /// Suspends the calling fiber until `future` completes. Calls may be nested.

@@ -21,10 +21,10 @@
 //! `docs/internals/decisions/testing.md` gives the rationale.
 //!
 //! ```text
-//! cargo xtask sim --cluster --seeds 100      many, each in a process of its own
-//! cargo xtask sim --cluster --seed 17        one, every event
-//! cargo xtask sim --cluster --plan disks     one mix of faults (tests/simulation/plans)
-//! cargo xtask sim --cluster --plan large     large and long transactions, in every mix
+//! cargo xtask sim --seeds 100      many, each in a process of its own
+//! cargo xtask sim --seed 17        one, every event
+//! cargo xtask sim --plan disks     one mix of faults (tests/simulation/plans)
+//! cargo xtask sim --plan large     large and long transactions, in every mix
 //! ```
 //!
 //! Each run has its own process, because libraries keep static counters. Simulated streams are
@@ -54,6 +54,7 @@ pub mod operator;
 mod placement;
 pub mod plan;
 mod platform;
+pub mod random;
 pub mod regions;
 mod repair;
 mod session;
@@ -62,6 +63,7 @@ mod streams;
 pub mod tenants;
 pub mod trace;
 pub mod transit;
+mod trap;
 pub mod uncertain_reads;
 mod verdict;
 pub mod world;

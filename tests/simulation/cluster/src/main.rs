@@ -30,7 +30,7 @@ struct Arguments {
     seeds: u64,
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// The mix of faults to inject: a name from tests/simulation/plans, or a file. By default,
+    /// The mix of faults to inject: a name from tests/simulation/plans, a scenario or a file. By default,
     /// consecutive seeds cycle through all mixes. `large`, or `large:NAME` for one mix, adds large and
     /// long transactions. `indexed` and `indexed:NAME` add transactions that read index ranges.
     #[arg(long)]
@@ -44,6 +44,9 @@ struct Arguments {
     /// detect it.
     #[arg(long)]
     mutants: bool,
+    /// Runs every scenario, or the one that --plan names, with and without each of its mutants.
+    #[arg(long)]
+    scenarios: bool,
     /// Runs one mutant (a deliberately injected bug), given by its index in the table that
     /// --mutants prints.
     #[arg(long)]
@@ -137,6 +140,11 @@ fn main() -> ExitCode {
     };
     if arguments.twice {
         return code(twice(&options));
+    }
+    if arguments.scenarios {
+        let problems = campaign::scenarios(&options);
+        problems.iter().for_each(|problem| println!("{problem}"));
+        return code(problems.is_empty());
     }
     if arguments.mutants {
         let (table, all) = campaign::mutants(&CampaignOptions { max_failures: 5, ..options });

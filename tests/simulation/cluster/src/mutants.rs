@@ -2,12 +2,14 @@
 
 use std::sync::LazyLock;
 
+use ::coordination::{advisory, collection, notifications, sequences};
 use adjudicator::Mutation;
 use commit::Mutation as Rule;
 use membership::member::hooks::Mutation as Member;
-use simulation_core::request::Omission;
 
+use crate::client::request::Omission;
 use crate::coordination;
+use crate::world::scenarios::table::CASES;
 
 /// A deliberate bug, which the checkers must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +19,8 @@ pub enum Mutant {
     /// Deliberate bug: a transaction uses its node's watermark as its snapshot, so it can miss
     /// commits that other nodes have acknowledged.
     LocalSnapshot,
+    /// Deliberate bug: a transaction shows the commits of its snapshot before they are past.
+    SkipSnapshotWait,
     /// Deliberate bug: a restarted replica skips a journal entry during replay.
     SkipAfterRestart,
     /// Deliberate bug: an fsync succeeds without persisting the data.
@@ -43,83 +47,73 @@ pub enum Mutant {
     Reads(commit::Mutation),
     Pending(commit::Mutation),
     Journal(journal::Mutation),
+    Advisory(advisory::Mutation),
+    Collection(collection::Mutation),
+    Notifications(notifications::Mutation),
+    Sequences(sequences::Mutation),
     /// The position of a bug in [`coordination::bugs`].
     Coordination(usize),
 }
 
 impl Mutant {
-    /// The fault mix that reaches the mutated code, if the rotation seldom does.
+    /// The scenario that detects the bug. Otherwise the fault mix that reaches the mutated code, if
+    /// the rotation seldom does.
     pub fn mix(self) -> Option<&'static str> {
-        use journal::Mutation::{AllowAnyReversion, ForgetPeerEntries, IgnorePeerEntries};
-        use membership::member::hooks::Mutation::{
-            DropBeforeCopy, IgnoreLogReports, LeaveBeforeCopy, RemoveVoterFirst, SkipWaitForVoters,
-            WitnessSkipsPositions,
-        };
+        use journal::Mutation::CountLearner;
+        if let Some((_, scenario, _)) = CASES.iter().find(|(mutant, ..)| *mutant == self) {
+            return Some(scenario.name);
+        }
         match self {
             Mutant::Replication(_) => Some("standbys"),
-            Mutant::Membership(IgnoreLogReports | SkipWaitForVoters)
-            | Mutant::Journal(IgnorePeerEntries | ForgetPeerEntries | AllowAnyReversion) => {
-                Some("old-copies")
-            }
-            Mutant::Membership(
-                Member::SetAsideBeforeCopy
-                | Member::SkipReadBack
-                | Member::IgnoreUnreadSlots
-                | Member::TrimDuringCopy,
-            ) => Some("replace-storage"),
-            Mutant::Membership(
-                Member::HideCommitLimit
-                | Member::TrimPastDonor
-                | Member::AcceptOldCopy
-                | Member::WithholdRanges,
-            ) => Some("lagging-donor"),
-            Mutant::Membership(Member::DeleteRowsAtRejoin) => Some("rejoin"),
-            Mutant::Membership(
-                Member::RejoinWithLostCommits
-                | Member::IgnoreLostCommitsMark
-                | Member::SkipLossRecord
-                | Member::ClearLossAtStart,
-            )
-            | Mutant::Journal(journal::Mutation::IgnoreReplacedCommits) => Some("lost-commits"),
-            Mutant::Membership(Member::IgnoreUnknownMembers | Member::IgnoreOutdatedMark) => {
-                Some("first-copy")
-            }
-            Mutant::Journal(journal::Mutation::TrustEntryIds) => Some("reused-term"),
-            Mutant::Membership(WitnessSkipsPositions | RemoveVoterFirst) => None,
-            Mutant::Membership(DropBeforeCopy | LeaveBeforeCopy) => Some("grow"),
+            Mutant::Journal(CountLearner) => Some("regions"),
+            Mutant::Membership(Member::IgnoreLogReports | Member::SkipWaitForVoters)
+            | Mutant::Journal(_) => Some("old-copies"),
+            Mutant::Membership(Member::WitnessSkipsPositions | Member::RemoveVoterFirst) => None,
+            Mutant::Membership(Member::DropBeforeCopy | Member::LeaveBeforeCopy) => Some("grow"),
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
-            Mutant::Adjudicator(Mutation::IgnoreIndexEntries | Mutation::IgnoreEntryFloor)
-            | Mutant::Commit(Rule::IgnoreStagedEntries) => Some("indexed:calm"),
             Mutant::Adjudicator(
                 Mutation::PrepareBesideRows
                 | Mutation::PrepareWithoutRoom
-                | Mutation::TrustEarlierRoom
                 | Mutation::ResendLargeRequest,
             ) => Some("transit"),
-            Mutant::Commit(_) => Some("large:calm"),
-            Mutant::Journal(journal::Mutation::CountLearner) => Some("regions"),
             Mutant::Reads(_) => Some("clocks"),
             Mutant::Pending(_) => Some("distant"),
-            Mutant::Journal(_) => Some("damage"),
             Mutant::Coordination(number) => coordination::bugs().nth(number).map(|bug| bug.plan),
             _ => None,
+        }
+    }
+
+    /// Activates a bug that the production code keeps for each thread. The plan carries the others.
+    pub(crate) fn inject(self) {
+        match self {
+            Mutant::Moves(mutation) => storage::moves::Mutation::inject(Some(mutation)),
+            Mutant::Commit(mutation) | Mutant::Reads(mutation) | Mutant::Pending(mutation) => {
+                mutation.inject();
+            }
+            Mutant::Journal(mutation) => mutation.inject(),
+            Mutant::Advisory(mutation) => mutation.inject(),
+            Mutant::Collection(mutation) => mutation.inject(),
+            Mutant::Notifications(mutation) => mutation.inject(),
+            Mutant::Sequences(mutation) => mutation.inject(),
+            Mutant::Coordination(number) => {
+                coordination::bugs().skip(number).take(1).for_each(|bug| (bug.inject)());
+            }
+            _ => {}
         }
     }
 }
 
 /// The mutants (deliberate bugs) that this simulator is tested with, each with its description.
 ///
-/// Two other mutants are tested only by the core simulator and the model checker. The first
-/// treats a lost commit decision as an abort, which this simulator does not detect
-/// within a few hundred seeds. The second lets a deposed leader append, which openraft prevents.
+/// The model checker has further mutants of the adjudicator.
 pub static MUTANTS: LazyLock<Vec<(&str, Mutant)>> = LazyLock::new(|| {
     let bugs = coordination::bugs().enumerate();
     let bugs = bugs.map(|(number, bug)| (bug.description, Mutant::Coordination(number)));
-    BELOW_SESSIONS.iter().copied().chain(bugs).collect()
+    DESCRIBED.iter().copied().chain(bugs).collect()
 });
 
-const BELOW_SESSIONS: &[(&str, Mutant)] = &[
+const DESCRIBED: &[(&str, Mutant)] = &[
     (
         "commit acknowledged before it is durable",
         Mutant::Adjudicator(Mutation::AcknowledgeBeforeDurable),
@@ -370,4 +364,21 @@ const BELOW_SESSIONS: &[(&str, Mutant)] = &[
         Mutant::Journal(journal::Mutation::IgnoreReplacedCommits),
     ),
     ("entries with the same id count as equal", Mutant::Journal(journal::Mutation::TrustEntryIds)),
+    ("a snapshot does not wait for its commits", Mutant::SkipSnapshotWait),
+    (
+        "advisory: each node aborts a member of a deadlock",
+        Mutant::Advisory(advisory::Mutation::AbortWholeCycle),
+    ),
+    (
+        "a nested statement may miss the commit of a lock's earlier holder",
+        Mutant::Collection(collection::Mutation::IgnoreNestedSnapshot),
+    ),
+    (
+        "LISTEN starts at the watermark",
+        Mutant::Notifications(notifications::Mutation::ListenFromWatermark),
+    ),
+    (
+        "nextval does not wait for a pending setval",
+        Mutant::Sequences(sequences::Mutation::IgnorePendingEpoch),
+    ),
 ];

@@ -15,12 +15,12 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use simulation_core::plan::{MICRO, MILLI, SECOND};
-use simulation_core::random::Random;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 use transport::{Io, Sockets};
 
+use crate::clock::{MICRO, MILLI, SECOND};
+use crate::random::Random;
 use crate::trace::{Trace, mix};
 
 /// The maximum number of bytes that may be in flight or unread in one direction of a connection.

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use protocol::ClusterVersion;
 use protocol::storage::ReadStorage;
 use runtime::files::SimulatedFiles;
-use simulation_core::random::Random;
 use storage::StorageOptions;
 use transport::{Network, Security, Services, Sockets, TransportConfig};
 
@@ -29,9 +28,10 @@ use crate::delivered::{Delivered, Positions};
 use crate::net::{Net, NodeSockets};
 use crate::plan::Plan;
 use crate::platform::DataDirectory;
+use crate::random::Random;
 use crate::streams::{self, Omissions};
 use crate::trace::Trace;
-use crate::world::scenarios::Scenario;
+use crate::trap::Trap;
 use crate::{committer, fibers, large, session};
 
 pub const ZONES: u64 = 3;
@@ -57,6 +57,7 @@ pub struct Setup {
     pub delivered: Delivered,
     pub trimmed: Arc<Mutex<Positions>>,
     pub omissions: Arc<Omissions>,
+    pub trap: Arc<Trap>,
     pub large: large::SharedRecord,
     pub workloads: Vec<(&'static str, Arc<dyn Workload>)>,
     pub trace: Trace,
@@ -84,6 +85,7 @@ pub struct Node {
     pub plan: Arc<Plan>,
     pub trace: Trace,
     pub services: Services,
+    pub setup: Arc<Setup>,
     /// Set by [`crate::coordination::lock_service::connect`].
     pub locks: OnceLock<(Arc<dyn locks::Router>, Arc<locks::Client>)>,
     is_ready: AtomicBool,
@@ -127,6 +129,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
         plan: setup.plan.clone(),
         trace: setup.trace.clone(),
         services,
+        setup: setup.clone(),
         locks: OnceLock::new(),
         is_ready: AtomicBool::new(false),
     };
@@ -140,11 +143,7 @@ pub async fn run(setup: Setup, opened: Arc<OnceLock<Arc<Node>>>) -> Exit {
 
 fn describe(setup: &Setup) -> JoinRequest {
     let (role, share) = setup.plan.roles[setup.node as usize - 1];
-    // In half of the simulations, nodes choose their own ids, as real nodes with certificates do.
-    // Their successor ids need TLS.
-    let has_own_id =
-        setup.plan.seed.is_multiple_of(2) && setup.plan.scenario != Some(Scenario::Rejoin);
-    let certified = has_own_id.then_some(setup.node as u32);
+    let certified = setup.plan.has_own_ids.then_some(setup.node as u32);
     let assigned = setup.directory.lock().identity.as_ref().map(|identity| identity.node_id);
     let region = setup.plan.regions.as_ref().map(|regions| regions.of(setup.node).to_string());
     JoinRequest {
@@ -196,9 +195,7 @@ async fn open(setup: &Arc<Setup>, services: Services) -> Result<Opened, Exit> {
         Security::Insecure,
     );
     let network = Network::start_over(config, sockets, services.clone());
-    if setup.plan.seed % 4 >= 2 {
-        // In half of the simulations, do not let nodes relay messages through other nodes. Relaying
-        // hides partial network partitions, and the protocol must survive such partitions too.
+    if !setup.plan.relays {
         network.set_relaying(false);
     }
     let platform: Arc<dyn Platform> = setup.clone();
@@ -285,7 +282,7 @@ impl Node {
             fibers::spawn(&tokio::runtime::Handle::current(), || fibers::block_on(reading));
         }
         if description.role.serves_sql() {
-            tokio::spawn(session::listen(self.clone(), setup.net.clone()));
+            runtime::spawn(session::listen(self.clone(), setup.net.clone()));
             if self.plan.has_large {
                 large::start(self, setup);
             }

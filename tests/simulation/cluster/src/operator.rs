@@ -14,13 +14,13 @@ use membership::{Command, NodeRecord, NodeState, Role};
 use protocol::JournalId;
 use protocol::slots::SlotSet;
 use serde::Deserialize;
-use simulation_core::plan::{MILLI, SECOND};
-use simulation_core::random::Random;
 use tokio::task::JoinHandle;
 
+use crate::clock::{MILLI, SECOND};
 use crate::delivered::Positions;
 use crate::node::{Node, ZONES};
 use crate::plan::Plan;
+use crate::random::Random;
 use crate::world::{Provision, World};
 use crate::{placement, repair, sick_leader};
 

@@ -10,9 +10,8 @@ use membership::{NodeRecord, NodeState};
 use protocol::Timestamp;
 use protocol::slots::SlotSet;
 use protocol::storage::ReadStorage;
-use simulation_core::plan::SECOND;
 
-use crate::clock::START;
+use crate::clock::{SECOND, START};
 use crate::node::{Node, ZONES};
 use crate::world::{Provision, World};
 

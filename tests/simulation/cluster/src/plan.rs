@@ -7,15 +7,15 @@ use adjudicator::Config;
 use membership::Role;
 use protocol::storage_shard::StorageShard;
 use serde::Deserialize;
-use simulation_core::plan::{MILLI, SECOND};
-use simulation_core::random::Random;
-use simulation_core::request::Omission;
 
+use crate::client::request::Omission;
+use crate::clock::{MILLI, SECOND};
 use crate::coordination;
 pub use crate::mutants::{MUTANTS, Mutant};
 use crate::operator::Operation;
+use crate::random::Random;
 use crate::regions::Regions;
-use crate::world::scenarios::Scenario;
+use crate::world::scenarios::{Clients, Scenario, table};
 
 /// The built-in fault mixes (named sets of fault rates). Unless `--plan` selects one, consecutive
 /// seeds cycle through them.
@@ -63,16 +63,6 @@ const TRANSIT: (&str, &str) = ("transit", include_str!("../../plans/transit.toml
 pub const SCALING: [(&str, &str); 2] = [
     ("grow", include_str!("../../plans/grow.toml")),
     ("moves", include_str!("../../plans/moves.toml")),
-];
-/// The plans that run one [scenario of recovery](crate::world::scenarios) each, and inject no other faults.
-pub const SCENARIOS: [(&str, &str); 7] = [
-    ("replace-storage", include_str!("../../plans/replace-storage.toml")),
-    ("lagging-donor", include_str!("../../plans/lagging-donor.toml")),
-    ("rejoin", include_str!("../../plans/rejoin.toml")),
-    ("lost-commits", include_str!("../../plans/lost-commits.toml")),
-    ("reused-term", include_str!("../../plans/reused-term.toml")),
-    ("waiting-holder", include_str!("../../plans/waiting-holder.toml")),
-    ("first-copy", include_str!("../../plans/first-copy.toml")),
 ];
 
 /// The plan `large` adds the [large workload](crate::large) to these mixes in turn, and `large:NAME`
@@ -167,7 +157,6 @@ pub struct Mix {
     pub damages_wal: bool,
     /// Whether the rounds of that damage put back an old copy of a data directory.
     pub restores_copies: bool,
-    pub scenario: Option<Scenario>,
     /// The number of regions. With regions, every clock is always at one edge of its bound.
     pub regions: Option<Range>,
     /// The delay from one region to another, in addition to `delay_ms`.
@@ -224,7 +213,6 @@ impl Default for Mix {
             changes_placement: false,
             damages_wal: false,
             restores_copies: false,
-            scenario: None,
             regions: None,
             distance_ms: never,
             kilobits: None,
@@ -317,7 +305,13 @@ pub struct Plan {
     pub changes_placement: bool,
     pub damages_wal: bool,
     pub restores_copies: bool,
-    pub scenario: Option<Scenario>,
+    pub scenario: Option<&'static Scenario>,
+    /// Whether nodes choose their own ids, as real nodes with certificates do. Their successor ids
+    /// need TLS.
+    pub has_own_ids: bool,
+    /// Whether nodes relay messages. That hides partial partitions, which the protocol must survive
+    /// too.
+    pub relays: bool,
     pub regions: Option<Regions>,
     pub rates: Rates,
     pub segment_bytes: u64,
@@ -328,7 +322,7 @@ pub struct Plan {
     pub config: Config,
 }
 
-fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
+pub(crate) fn parse_role(text: &str) -> Result<(Role, StorageShard), String> {
     match [Role::Full, Role::Witness, Role::Gateway].into_iter().find(|role| role.name() == text) {
         Some(role) => Ok((role, StorageShard::ALL)),
         None => Ok((Role::Storage, text.parse()?)),
@@ -341,6 +335,9 @@ impl Plan {
     /// is `None`, the seed selects a built-in mix.
     pub fn new(seed: u64, mix: Option<&str>, mutant: Option<Mutant>) -> Result<Plan, String> {
         let mix = mix.or(mutant.and_then(Mutant::mix));
+        if let Some(scenario) = table::scenarios().find(|one| Some(one.name) == mix) {
+            return Plan::of_scenario(seed, scenario, mutant);
+        }
         if let Some(name) = mix {
             let (workload, base) = name.split_once(':').map_or((name, None), |(a, b)| (a, Some(b)));
             let subjects = coordination::subjects_of(workload);
@@ -374,7 +371,6 @@ impl Plan {
                     .chain([&STANDBYS, &SICK, &FOLLOWERS, &GAINS, &TENANTS, &DAMAGE, &DISTANT])
                     .chain([&OLD_COPIES, &LINKS, &TRANSIT])
                     .chain(&SCALING)
-                    .chain(&SCENARIOS)
                     .find(|(name, _)| *name == wanted)
                 {
                     Some((name, text)) => ((*name).to_owned(), (*text).to_owned()),
@@ -395,6 +391,33 @@ impl Plan {
             }
         }
         Plan::draw(seed, name, &mix, mutant)
+    }
+
+    /// Three nodes with one journal and no random faults, unless the scenario adjusts that.
+    fn of_scenario(
+        seed: u64,
+        scenario: &'static Scenario,
+        mutant: Option<Mutant>,
+    ) -> Result<Plan, String> {
+        let mix = Mix {
+            shards: [1, 1],
+            clients: [3, 3],
+            storm_seconds: [u64::from(scenario.clients == Clients::During); 2],
+            tick_ms: 10,
+            delay_ms: [1, 10],
+            ..Mix::default()
+        };
+        let mut plan = Plan::draw(seed, scenario.name.to_owned(), &mix, mutant)?;
+        plan.scenario = Some(scenario);
+        (scenario.adjust)(&mut plan);
+        Ok(plan)
+    }
+
+    /// Gives the plan `all` full nodes, of which `initial` form the cluster.
+    pub(crate) fn set_nodes(&mut self, initial: u64, all: u64) {
+        self.initial_nodes = initial;
+        self.node_count = all;
+        self.roles = vec![(Role::Full, StorageShard::ALL); all as usize];
     }
 
     fn draw(seed: u64, name: String, mix: &Mix, mutant: Option<Mutant>) -> Result<Plan, String> {
@@ -475,7 +498,9 @@ impl Plan {
             changes_placement: mix.changes_placement,
             damages_wal: mix.damages_wal,
             restores_copies: mix.restores_copies,
-            scenario: mix.scenario,
+            scenario: None,
+            has_own_ids: seed.is_multiple_of(2),
+            relays: seed % 4 < 2,
             regions: Regions::draw(seed, mix),
             rates,
             segment_bytes: random.pick(segment_kib) << 10,
@@ -507,8 +532,12 @@ impl Plan {
         Plan { subjects, clients, storm, tick: self.tick.max(5 * MILLI), ..self }
     }
 
-    /// Short, so that nodes also abort large transactions that are only slow.
+    /// Short, so that nodes also abort large transactions that are only slow. In a scenario, it
+    /// outlasts every step but the wait for its end.
     pub fn large_commit_lease(&self) -> Duration {
+        if self.scenario.is_some() {
+            return Duration::from_secs(10);
+        }
         Duration::from_millis(Random::new(self.seed.rotate_left(8)).pick(&[500, 1_000, 3_000]))
     }
 
@@ -527,7 +556,7 @@ impl Plan {
 
     /// Whether all nodes must agree on the commits.
     pub fn has_one_history(&self) -> bool {
-        !self.has_standbys && !self.scenario.is_some_and(Scenario::splits_history)
+        !self.has_standbys && self.scenario.is_none_or(|it| it.clients != Clients::Never)
     }
 
     pub fn is(&self, mutant: Mutant) -> bool {
@@ -554,7 +583,7 @@ mod tests {
 
     #[test]
     fn every_fault_mix_yields_valid_simulation_parameters() {
-        for (name, _) in MIXES.into_iter().chain(SCALING).chain(SCENARIOS) {
+        for (name, _) in MIXES.into_iter().chain(SCALING) {
             for seed in 0..50 {
                 let plan = Plan::new(seed, Some(name), None).expect("a plan");
                 assert!((1..=9).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");

@@ -45,6 +45,8 @@ pub struct DataDirectory {
     pub has_bad_block: bool,
     /// Whether new folders of storage do not match their checksums.
     pub damages_copies: bool,
+    /// Whether storage makes no checkpoints, so that no entry is outlined or trimmed.
+    pub skips_checkpoints: bool,
     /// The extra time of each piece of blocking work, such as a step of a copy.
     pub blocking_delay: Duration,
 }
@@ -141,7 +143,7 @@ impl Platform for Setup {
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         // Delay the work, so that a simulated crash can happen between two pieces of blocking work.
         let delay = (self.disk_latency.0)() + self.directory.lock().blocking_delay;
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             tokio::time::sleep(delay).await;
             work();
         });
@@ -152,7 +154,7 @@ impl Platform for Setup {
         driver: crossbar::Driver,
         failure: FailureSignal,
     ) -> Result<(), NodeError> {
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             if let Err(reason) = driver.drive(tokio::time::sleep).await {
                 failure.raise(NodeError::Failed(format!("crossbar: {reason}")));
             }
@@ -169,7 +171,7 @@ impl Platform for Setup {
         if self.plan.damages_wal {
             // Stands in for the merging thread, except that no commit or read overlaps a merge.
             let (storage, mut random) = (storage.clone(), self.random(MERGE_STREAM));
-            tokio::spawn(async move {
+            runtime::spawn(async move {
                 loop {
                     tokio::time::sleep(Duration::from_millis(random.between(1, 500))).await;
                     // The next checkpoint repeats a failed merge, and reports its error.
@@ -177,9 +179,12 @@ impl Platform for Setup {
                 }
             });
         }
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             loop {
                 tokio::time::sleep(storage.options().persist_every).await;
+                if setup.directory.lock().skips_checkpoints {
+                    continue;
+                }
                 let flushed = storage.persist().map(|applied| events.durable(&applied));
                 let collected = flushed.and_then(|()| storage.collect(u64::MAX));
                 if let Err(error) = collected.and_then(|_| storage.compact()) {

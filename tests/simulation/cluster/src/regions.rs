@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use simulation_core::plan::MILLI;
-use simulation_core::random::Random;
-
+use crate::clock::MILLI;
 use crate::net::Net;
 use crate::plan::Mix;
+use crate::random::Random;
 use crate::world::World;
 
 /// The regions of one simulation. Machines are assigned to them in turn.

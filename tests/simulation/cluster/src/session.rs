@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use commit::pending_reads::last_commit_in;
+use commit::uncertain_reads::UncertainReads;
 use protocol::Timestamp;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, SnapshotPin};
 use protocol::transaction::{CommitRequest, Outcome};
@@ -118,6 +119,11 @@ async fn begin(node: &Node, open: &mut Option<Snapshot>, ago: u64) -> Result<Res
     // bound may still show an earlier time.
     let fresh = match node.plan.is(Mutant::LocalSnapshot) {
         true => Ok(node.committer.readable_up_to().max(INITIAL_COMMIT)),
+        false if node.plan.is(Mutant::SkipSnapshotWait) => {
+            // The caller of this function must wait for its reads, which this session never does.
+            let reads = UncertainReads::default();
+            node.committer.fresh_snapshot_for(INITIAL_COMMIT, Some(&reads)).await
+        }
         false if node.plan.has_short_lead() => {
             node.committer.fresh_snapshot_above_watermark(INITIAL_COMMIT).await
         }

@@ -1,8 +1,7 @@
 //! Simulates a full disk on the node that leads a journal, and checks that this node gives up its
 //! leadership.
 
-use simulation_core::plan::SECOND;
-
+use crate::clock::SECOND;
 use crate::operator::statuses;
 use crate::world::World;
 

@@ -19,12 +19,12 @@ use protocol::storage::{Direction, ScanRequest, StoredRow};
 use protocol::transaction::{ConflictClass, Outcome, Write};
 use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
-use simulation_core::random::Random;
 use tokio::runtime::Handle;
 
 use crate::fibers::{self, block_on};
 use crate::large::Stage;
 use crate::node::{Node, Setup};
+use crate::random::Random;
 
 /// The events that a campaign of the `tenants` plan must reach.
 pub const MARKS: [&str; 4] = [

@@ -12,12 +12,12 @@ use commit::{new_commit_id, request_at};
 use protocol::key::{PRIMARY_INDEX, prefix, spread_table};
 use protocol::transaction::{ConflictClass, Outcome, Refusal, Write};
 use protocol::{JournalId, Timestamp};
-use simulation_core::random::Random;
 use tokio::runtime::Handle;
 
 use crate::fibers::{self, block_on};
 use crate::large::Stage;
 use crate::node::{Node, Setup};
+use crate::random::Random;
 
 /// The events that a campaign of the `transit` plan must reach.
 pub const MARKS: [&str; 2] = ["transit: large commit from another region", "transit: small commit"];

@@ -15,13 +15,13 @@ use commit::snapshots::Age;
 use commit::uncertain_reads::{KeyRange, UncertainReads};
 use protocol::Timestamp;
 use protocol::storage::{Direction, ScanRequest, StoredRow};
-use simulation_core::random::Random;
-use simulation_core::work;
 use tokio::runtime::Handle;
 
+use crate::client::work;
 use crate::fibers::{self, block_on};
 use crate::large::work::{ROWS, SHARED, key};
 use crate::node::{Node, Setup};
+use crate::random::Random;
 use crate::world::INITIAL_COMMIT;
 
 /// The events that a campaign of the `clocks` plan must reach.

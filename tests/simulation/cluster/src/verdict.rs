@@ -13,12 +13,12 @@ use protocol::journal::JournalEntry;
 use protocol::key::NODE_TABLE;
 use protocol::storage::{Direction, ReadError, ReadStorage, ScanRequest, StoredRow};
 use protocol::{JournalId, Timestamp};
-use simulation_core::verdict::{Evidence, Fault, check_snapshot};
 use storage::{MemoryEngine, Storage, StorageOptions};
 
+use crate::client::history::{Evidence, Fault, check_snapshot};
 use crate::large;
 use crate::node::Node;
-use crate::plan::{Mutant, Plan};
+use crate::plan::Plan;
 use crate::world::{INITIAL_COMMIT, World, initial_rows};
 
 /// The result of simulating one seed.
@@ -40,19 +40,8 @@ pub struct Outcome {
 /// static state in libraries would make a second simulation nondeterministic.
 pub fn run(plan: Plan, print: bool) -> Outcome {
     crate::entropy::seed(plan.seed);
-    if let Some(Mutant::Moves(mutation)) = plan.mutant {
-        storage::moves::Mutation::inject(Some(mutation));
-    }
-    if let Some(Mutant::Commit(mutation) | Mutant::Reads(mutation) | Mutant::Pending(mutation)) =
-        plan.mutant
-    {
-        mutation.inject();
-    }
-    if let Some(Mutant::Journal(mutation)) = plan.mutant {
-        mutation.inject();
-    }
-    if let Some(Mutant::Coordination(number)) = plan.mutant {
-        crate::coordination::bugs().skip(number).take(1).for_each(|bug| (bug.inject)());
+    if let Some(mutant) = plan.mutant {
+        mutant.inject();
     }
     if plan.has_large {
         // A few rows then make several blocks and steps.

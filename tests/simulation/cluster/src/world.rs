@@ -25,17 +25,15 @@ use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use runtime::files::SimulatedFiles;
-use simulation_core::plan::{MICRO, MILLI, SECOND};
-use simulation_core::random::Random;
-use simulation_core::work;
 use storage::{Storage, StorageOptions};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use self::scenarios::Scenario;
+use self::scenarios::Clients;
+use crate::client::work;
 use crate::client::{self, Context, Record};
-use crate::clock::{START, Skew};
+use crate::clock::{MICRO, MILLI, SECOND, START, Skew};
 use crate::coordination::{self, Workload};
 use crate::damage::{self, Rounds};
 use crate::delivered::{Delivered, Positions};
@@ -50,6 +48,7 @@ use crate::operator::Operator;
 use crate::placement::Copies;
 use crate::plan::Plan;
 use crate::platform::DataDirectory;
+use crate::random::Random;
 use crate::trace::Trace;
 
 /// The step by which simulated time advances before the clients start and after they finish.
@@ -133,7 +132,7 @@ impl Machine {
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         let running = self.running.as_ref()?;
-        Some(running.runtime.spawn(task(running.node.get()?.clone())))
+        Some(running.spawn(task(running.node.get()?.clone())))
     }
 }
 
@@ -179,6 +178,14 @@ impl Running {
         let base = runtime.block_on(async { tokio::time::Instant::now() });
         let (node, failed) = Default::default();
         Running { runtime, base, begun, node, failed }
+    }
+
+    fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let _entered = self.runtime.enter();
+        runtime::spawn(task)
     }
 
     /// Runs all tasks that are due up to `now`.
@@ -325,11 +332,13 @@ impl World {
         // So far the first node leads every journal. Move the leaders, so that commits involve
         // several nodes.
         (0..plan.shards).for_each(|journal| self.transfer_leader(JournalId(journal)));
-        if plan.scenario.is_some_and(Scenario::splits_history) {
-            return self.run_scenario();
-        }
-        let is_finishing = self.start_clients();
+        let clients = plan.scenario.map(|scenario| scenario.clients);
+        let early_clients = (clients == Some(Clients::During)).then(|| self.start_clients());
         self.run_scenario();
+        if clients == Some(Clients::Never) {
+            return;
+        }
+        let is_finishing = early_clients.unwrap_or_else(|| self.start_clients());
         self.large.lock().stage = Stage::Running;
         self.tick = plan.tick;
         self.trace.set_fault_phase(true);
@@ -375,7 +384,7 @@ impl World {
             is_finishing: Arc::default(),
         };
         for index in 0..self.plan.clients {
-            self.clients.runtime.spawn(client::run(context.clone(), index));
+            self.clients.spawn(client::run(context.clone(), index));
         }
         context.is_finishing
     }
@@ -457,7 +466,7 @@ impl World {
     fn catch_up_replicas(&self) -> Timestamp {
         let running = self.machines.iter().filter_map(|machine| {
             let running = machine.running.as_ref()?;
-            Some((&running.runtime, running.node.get()?.member.storage().clone()))
+            Some((running, running.node.get()?.member.storage().clone()))
         });
         let running: Vec<_> = running.collect();
         // Make every replica wait for `furthest`, even the replica with the highest watermark. If
@@ -466,8 +475,8 @@ impl World {
         let now = Timestamp(START + self.now);
         let furthest =
             running.iter().map(|(_, storage)| storage.watermark()).fold(now, Timestamp::max);
-        for (runtime, storage) in running {
-            runtime.spawn(async move {
+        for (process, storage) in running {
+            process.spawn(async move {
                 // The result is ignored, because the caller checks the watermarks itself.
                 let _ = storage.wait_for(furthest).await;
             });
@@ -661,12 +670,13 @@ impl World {
             },
             trimmed: machine.trimmed.clone(),
             omissions: Arc::default(),
+            trap: Arc::default(),
             large: self.large.clone(),
             workloads: self.workloads.clone(),
             trace: self.trace.clone(),
         };
         let (opened, failed) = (running.node.clone(), running.failed.clone());
-        running.runtime.spawn(async move {
+        running.spawn(async move {
             let exit = node::run(setup, opened).await;
             failed.get_or_init(|| exit);
         });
@@ -749,6 +759,7 @@ impl World {
             self.free_disk_space(index);
             let machine = &self.machines[index];
             machine.sync.store(self.plan.sync, Ordering::SeqCst);
+            machine.directory.lock().skips_checkpoints = false;
             if machine.has_disk_fault {
                 // Cut the power to clear any injected disk fault that has not taken effect yet.
                 self.lose_power(index);

@@ -4,12 +4,10 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use commit::Mutation;
 use simulation_cluster::campaign::{
-    Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child,
+    Campaign, CampaignOptions, MEMBERSHIP_MARKS, campaign, run_in_child, scenarios,
 };
-use simulation_cluster::plan::{MIXES, MUTANTS, Mutant, SCALING, SCENARIOS, large_mixes};
-use simulation_cluster::world::scenarios;
+use simulation_cluster::plan::{MIXES, MUTANTS, SCALING, large_mixes};
 use simulation_cluster::{large, tenants, transit};
 
 fn is_long() -> bool {
@@ -196,69 +194,10 @@ fn large_and_long_transactions_are_atomic_and_isolated_and_leave_nothing_behind(
 
 /// Checks: I3
 #[test]
-fn index_ranges_see_every_writer_and_an_ignored_entry_is_detected() {
+fn index_ranges_see_every_writer() {
     let (plan, seeds) = if is_long() { ("indexed", 30) } else { ("indexed:storm", 2) };
     let done = assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(seeds) });
     assert!(done.marks.contains_key("large: published"), "{:?}", done.marks);
-    for name in ["index ranges ignore unchecked entries", "index ranges ignore forgotten entries"] {
-        let broken = CampaignOptions { mutant: mutant(name), threads: 1, ..options(20) };
-        let failed = campaign(&broken, |_| {}).failed;
-        assert!(failed.iter().any(|run| run.faults[0].starts_with("Conflicts")), "{name}");
-    }
-}
-
-#[test]
-fn simulator_detects_the_first_third_of_the_omitted_rules_of_the_commit_crate() {
-    assert_commit_mutants_are_detected(0);
-}
-
-#[test]
-fn simulator_detects_the_second_third_of_the_omitted_rules_of_the_commit_crate() {
-    assert_commit_mutants_are_detected(1);
-}
-
-#[test]
-fn simulator_detects_the_last_third_of_the_omitted_rules_of_the_commit_crate() {
-    assert_commit_mutants_are_detected(2);
-}
-
-/// Runs every third mutant from `part` on, so that the parts can run in parallel.
-fn assert_commit_mutants_are_detected(part: usize) {
-    for (place, (name, mutant)) in MUTANTS.iter().enumerate().skip(part).step_by(3) {
-        // The search begins at a seed that is known to detect the rarer bugs.
-        let first = match mutant {
-            Mutant::Commit(Mutation::IgnoreTableRows) => 34,
-            Mutant::Commit(Mutation::ResolveTwice) => 15,
-            Mutant::Commit(Mutation::WriteBeforeUndo) => 13,
-            Mutant::Commit(Mutation::IgnoreRoleChange) => 11,
-            Mutant::Commit(Mutation::IgnoreDeletedKeys) => 8,
-            Mutant::Commit(Mutation::StepAfterAbort) => 6,
-            Mutant::Commit(Mutation::WriteBeforeResolve) => 5,
-            Mutant::Commit(
-                Mutation::IgnoreLoggedLocks
-                | Mutation::IgnoreLoggedDefinitions
-                | Mutation::ReclaimWithoutLock,
-            ) => 3,
-            Mutant::Commit(
-                Mutation::IgnoreChangedKeys
-                | Mutation::IgnoreRanges
-                | Mutation::IgnoreGaps
-                | Mutation::IgnorePublishedLocks
-                | Mutation::CommitWithoutLock,
-            ) => 1,
-            Mutant::Commit(_) => 0,
-            _ => continue,
-        };
-        let checkers = ["Rows", "Conflicts", "Outcomes", "Ahead"];
-        // Another checker may notice the bug first, so the search goes on after such a seed.
-        let mut faults = Vec::new();
-        let is_detected = (first..first + 80).any(|first| {
-            let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(1) };
-            faults.extend(campaign(&broken, |_| {}).failed.into_iter().flat_map(|run| run.faults));
-            faults.iter().any(|fault| checkers.iter().any(|name| fault.starts_with(name)))
-        });
-        assert!(is_detected, "not detected: {name}; faults: {faults:#?}");
-    }
 }
 
 /// Checks: D1
@@ -287,23 +226,9 @@ fn old_copy_loses_no_commit_and_each_omitted_rule_is_detected() {
 
 /// Checks: R1, R2
 #[test]
-fn recovery_keeps_rows_and_reports_lost_commits_and_each_omitted_rule_is_detected() {
-    for (plan, _) in SCENARIOS {
-        let seeds = if is_long() { 20 } else { 1 };
-        let done =
-            assert_passes(&CampaignOptions { plan: Some(plan.to_owned()), ..options(seeds) });
-        assert_eq!(done.marks.get(scenarios::COMPLETE), Some(&seeds), "{plan}");
-        for (place, (name, _)) in
-            MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == Some(plan))
-        {
-            let faults =
-                run_in_child(&CampaignOptions { mutant: Some(place), ..options(1) }, 0).faults;
-            assert!(
-                faults.first().is_some_and(|it| it.starts_with("Recovery")),
-                "{name}: {faults:#?}"
-            );
-        }
-    }
+fn every_scenario_passes_and_detects_each_of_its_mutants() {
+    let problems = scenarios(&options(if is_long() { 10 } else { 1 }));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
@@ -313,53 +238,13 @@ fn commits_outlast_their_transit_and_each_omitted_rule_is_detected() {
     for mark in transit::MARKS {
         assert!(done.marks.contains_key(mark), "never: {mark}");
     }
-    // One seed in ten detects this bug, so its search begins at one that does.
-    let rare = mutant("shards vote after their room is gone");
     for (place, (name, _)) in MUTANTS.iter().enumerate().filter(|(_, it)| it.1.mix() == plan) {
-        let first = if Some(place) == rare { 24 } else { 0 };
-        let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(20) };
+        let broken = CampaignOptions { mutant: Some(place), threads: 1, ..options(20) };
         let failed = campaign(&broken, |_| {}).failed;
         assert!(
             failed.iter().any(|run| run.faults[0].starts_with("Transit")),
             "{name}: {failed:#?}"
         );
-    }
-}
-
-/// In this seed, a restarted node leads a journal while its storage still lists it as joining.
-#[test]
-fn leader_with_an_outdated_membership_table_keeps_all_voters() {
-    assert_passes(&CampaignOptions { first: 42, plan: Some("damage".to_owned()), ..options(1) });
-}
-
-/// In this seed, the damaged last write of a single node has only the record of a trim.
-#[test]
-fn single_node_starts_if_its_damaged_last_write_has_no_entry() {
-    let plan = Some("damage".to_owned());
-    assert_passes(&CampaignOptions { first: 270_113, plan, ..options(1) });
-}
-
-#[test]
-fn simulator_detects_each_omitted_rule_of_wal_recovery() {
-    for (place, (name, mutant)) in MUTANTS.iter().enumerate() {
-        // The search begins at a seed that is known to detect the bug.
-        let first = match mutant {
-            _ if mutant.mix() != Some("damage") => continue,
-            Mutant::Journal(journal::Mutation::LastWriteIsTorn) => 68,
-            Mutant::Journal(journal::Mutation::DoubtForever) => 26,
-            Mutant::Journal(journal::Mutation::SkipStorageCheck) => 23,
-            Mutant::Journal(journal::Mutation::VoteWithShortLog) => 22,
-            Mutant::Journal(journal::Mutation::TrustEndFile) => 11,
-            Mutant::Journal(journal::Mutation::NeverAbandon) => 30,
-            Mutant::Journal(journal::Mutation::DiscardKeptEntries) => 8,
-            Mutant::Journal(journal::Mutation::WaitForLeader) => 16,
-            Mutant::Journal(journal::Mutation::LeaveHoles) => 5,
-            Mutant::Journal(journal::Mutation::ForgetMissingEntries) => 8,
-            Mutant::Journal(journal::Mutation::CampaignWithShortLog) => 6,
-            _ => 0,
-        };
-        let broken = CampaignOptions { mutant: Some(place), first, threads: 1, ..options(150) };
-        assert!(!campaign(&broken, |_| {}).failed.is_empty(), "undetected mutant: {name}");
     }
 }
 
@@ -397,24 +282,6 @@ fn simulator_detects_a_standby_that_follows_a_diverged_primary() {
     assert!(failed.iter().any(|run| run.faults[0].starts_with("History")), "{failed:#?}");
 }
 
-/// Checks a sample of the deliberate bugs that `cargo xtask sim --cluster --mutants` injects. Each
-/// must be detected within a limited number of seeds.
-#[test]
-fn cluster_simulator_detects_a_sample_of_injected_bugs() {
-    let wanted = [
-        "written keys are not checked",
-        "replicas do not wait for the last journal",
-        "the collector removes a version that reads still need",
-        "a replica that comes back skips an entry",
-        "setting a counter does not conflict with adding to it",
-        "deltas are applied twice after a restart",
-    ];
-    for what in wanted {
-        let found = campaign(&CampaignOptions { mutant: mutant(what), ..options(24) }, |_| {});
-        assert!(!found.failed.is_empty(), "undetected mutant: {what}");
-    }
-}
-
 #[test]
 fn cluster_simulation_is_deterministic_per_seed() {
     let plans = [(2, None), (8, None), (0, Some("large:shards")), (5, None), (9, None)];
@@ -433,53 +300,4 @@ fn replay_with_a_trace_repeats_the_run() {
     let printed = String::from_utf8(replay.output().expect("starts").stdout).expect("text");
     let digest = format!("digest {:016x}", run_in_child(&options(1), 6).digest);
     assert!(printed.contains(&digest), "{digest}: {printed}");
-}
-
-/// Seeds that have exposed bugs, each with a comment on the bug. A change to the simulator alters
-/// the events that a seed produces, so a seed may no longer reproduce its original scenario.
-#[test]
-fn cluster_simulation_passes_seeds_that_once_exposed_bugs() {
-    let seeds = [
-        // These seeds exposed two livelocks. In one, a leader without a quorum rejected appends,
-        // which were retried without delay. In the other, the crossbar's request for a closed
-        // timestamp was rejected, and the crossbar retried it without delay.
-        1, 3, 4, 5,
-        // This seed exposed a bug: a committed transaction was reported as rejected. An adjudicator
-        // that was not the leader rejected a duplicate of the request. After becoming leader, it
-        // treated its own rejection as the outcome, although the previous leader had committed the
-        // original request.
-        31,
-        // These seeds exposed two bugs. In one, an injected fsync failure took effect only after a
-        // restart. In the other, the replicas were compared at a timestamp that one replica had
-        // already garbage collected.
-        101, 154, 257,
-        // This seed exposed a bug: a node's clock was earlier than the commit timestamp of the
-        // initial rows, so its snapshots did not include them.
-        22,
-        // These seeds exposed a bug. The failure of an adjudicator or a connection left a commit's
-        // outcome unknown. The commit was later found to have succeeded, and was acknowledged
-        // without its commit wait. The next reader therefore missed it.
-        259, 1169,
-        // A join request waited until its node had joined through another, and then added a second node.
-        1255,
-        // A commit after a reader's snapshot was taken for one that the reader had seen.
-        1473,
-        // These seeds exposed a bug. The replica with the highest watermark stopped advancing. The
-        // other replicas then garbage collected row versions that were needed for a read at that
-        // watermark.
-        51, 335, 536,
-        // These seeds exposed a bug: a disk was slow for longer than old row versions are kept, so
-        // the replicas could not be compared.
-        2091, 2895,
-    ];
-    for seed in seeds.into_iter().step_by(if is_long() { 1 } else { 4 }) {
-        let plan = Some(MIXES[seed as usize % 6].0.to_owned());
-        assert_passes(&CampaignOptions { first: seed, plan, ..options(1) });
-    }
-    // The leader trimmed entries that a reader on another voter still needed. That voter then had to
-    // give up its own log.
-    let seeds = [(296, "large:shards"), (173, "large:gains"), (174, "large:moves")];
-    for (first, plan) in seeds.into_iter().take(if is_long() { 3 } else { 1 }) {
-        assert_passes(&CampaignOptions { first, plan: Some(plan.to_owned()), ..options(1) });
-    }
 }

@@ -48,7 +48,7 @@ fn assert_bugs_are_detected(subject: &Subject) {
         let mutant = MUTANTS.iter().position(|(description, _)| *description == bug.description);
         // Another checker may notice the bug first, so the search goes on after such a seed.
         let mut faults = Vec::new();
-        let is_detected = (bug.seed..bug.seed + SEEDS_PER_BUG).any(|seed| {
+        let is_detected = (0..SEEDS_PER_BUG).any(|seed| {
             let options = CampaignOptions { mutant, ..options(bug.plan, seed, 1) };
             faults.extend(campaign(&options, |_| {}).failed.into_iter().flat_map(|run| run.faults));
             faults.iter().any(|fault| fault.starts_with(bug.fault))

@@ -46,4 +46,4 @@ pub mod world;
 pub use properties::{Property, Violation};
 pub use scenarios::Scenario;
 pub use search::{Report, explore, walk};
-pub use world::{Action, Budget, World};
+pub use world::{Action, Budget, Bug, World};

@@ -205,6 +205,17 @@ struct Envelope {
     message: ShardMessage,
 }
 
+/// A deliberate bug in the environment of the state machines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// A coordinator acknowledges a commit as soon as the journal delivers it.
+    SkipCommitWait,
+    /// A journal reports an append as durable before a quorum has it.
+    AcknowledgeBeforeQuorum,
+    /// A journal accepts the appends of a deposed leader.
+    DeposedLeaderAppends,
+}
+
 /// One state of the model.
 #[derive(Clone, Debug)]
 pub struct World {
@@ -218,7 +229,7 @@ pub struct World {
     pub has_duplicate: bool,
     budget: Budget,
     clock_error: u64,
-    skips_commit_wait: bool,
+    bug: Option<Bug>,
     config: Arc<Config>,
     outputs: Vec<Output>,
 }
@@ -282,7 +293,7 @@ impl World {
             has_duplicate: false,
             budget,
             clock_error,
-            skips_commit_wait: false,
+            bug: None,
             config,
             outputs: Vec::new(),
         };
@@ -295,11 +306,9 @@ impl World {
         world
     }
 
-    /// Injects a deliberate bug: the coordinator acknowledges a commit as soon as the journal
-    /// delivers it, without the commit wait.
     #[must_use]
-    pub fn without_commit_wait(self) -> World {
-        World { skips_commit_wait: true, ..self }
+    pub fn with_bug(self, bug: Bug) -> World {
+        World { bug: Some(bug), ..self }
     }
 
     /// Lists the actions that are enabled in this state.
@@ -534,7 +543,19 @@ impl World {
     fn perform_output(&mut self, shard: usize, which: Which, output: Output) {
         match output {
             Output::Append { number, entry } => match which {
+                Which::Leader if self.bug == Some(Bug::AcknowledgeBeforeQuorum) => {
+                    let Shard { leader, journal, .. } = &mut self.shards[shard];
+                    leader.pending.push((number, entry, true));
+                    let position = Position((journal.len() + leader.pending.len()) as u64);
+                    leader.results.push((number, Ok(position)));
+                }
                 Which::Leader => self.shards[shard].leader.pending.push((number, entry, false)),
+                Which::Stale if self.bug == Some(Bug::DeposedLeaderAppends) => {
+                    let term = self.instance(shard, which).term;
+                    self.shards[shard].journal.push(Durable::new(term, entry));
+                    let position = Position(self.shards[shard].journal.len() as u64);
+                    self.instance_mut(shard, which).results.push((number, Ok(position)));
+                }
                 // Raft rejects appends from a deposed leader. The fencing property, F1, relies on
                 // this.
                 Which::Stale => {
@@ -755,7 +776,7 @@ impl World {
         // later than the true time, so this ends the commit wait as early as any correct clock
         // could.
         let now = Timestamp(self.time);
-        let earliest = if self.skips_commit_wait { Timestamp::MAX } else { now };
+        let earliest = if self.bug == Some(Bug::SkipCommitWait) { Timestamp::MAX } else { now };
         self.coordinate(transaction, Event::Delivered { tau_commit, earliest });
         let one = &mut self.transactions[transaction];
         if one.reported.is_none() {

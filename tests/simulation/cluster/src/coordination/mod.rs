@@ -46,8 +46,6 @@ pub struct Bug {
     pub description: &'static str,
     /// A plan that reaches the bug, such as `waits:calm`.
     pub plan: &'static str,
-    /// The first seed of that plan to try.
-    pub seed: u64,
     /// The start of the fault that the checker must report.
     pub fault: &'static str,
     pub inject: fn(),

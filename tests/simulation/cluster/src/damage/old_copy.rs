@@ -21,11 +21,11 @@ use membership::NodeError;
 use membership::member::platform::{Folder, Mark};
 use protocol::JournalId;
 use runtime::files::Files;
-use simulation_core::plan::{MILLI, SECOND};
 
 use super::oracle::{self, Verdict, Wal};
 use super::several::{entry_records, voters};
 use super::{Segments, Step, read, read_segments, store};
+use crate::clock::{MILLI, SECOND};
 use crate::disk::SimulatedEngine;
 use crate::faults::Action;
 use crate::node::{Exit, Node};

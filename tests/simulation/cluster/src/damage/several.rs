@@ -8,14 +8,14 @@ use std::path::PathBuf;
 
 use journal::log::{RecordPlace, end_file, record_places};
 use runtime::files::Files;
-use simulation_core::plan::MILLI;
-use simulation_core::random::Random;
 
 use super::oracle::{self, Key, Verdict, Wal};
 use super::{SECTOR_BYTES, Segments, Step, read, read_segments, store};
+use crate::clock::MILLI;
 use crate::faults::Action;
 use crate::node::Node;
 use crate::platform::JOURNAL;
+use crate::random::Random;
 use crate::world::World;
 
 /// The number of steps for which a cluster runs without some commit.
@@ -76,7 +76,7 @@ pub(super) fn entry_records(segments: &Segments) -> Vec<(PathBuf, RecordPlace)> 
 }
 
 /// Makes a checkpoint, and returns the first index of each journal that storage lacks.
-fn checkpoint(node: &Node) -> BTreeMap<u32, u64> {
+pub(crate) fn checkpoint(node: &Node) -> BTreeMap<u32, u64> {
     let (journals, applied) = (node.member.journals(), node.member.storage().persist());
     let positions = applied.expect("a simulated engine persists").positions;
     journals.note_checkpoint();

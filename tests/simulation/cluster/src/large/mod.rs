@@ -8,6 +8,7 @@
 //!
 //! Checks: D2, I1
 
+pub(crate) mod scenarios;
 mod session;
 pub mod verdict;
 pub(crate) mod work;

@@ -22,12 +22,12 @@ use protocol::transaction::{
     Check, CommitRequest, ConflictClass, RangeCheck, SchemaUse, TransactionStatus, Write,
 };
 use protocol::{TableId, Timestamp, TransactionId};
-use simulation_core::random::Random;
 
 use super::work::{self, CATALOG, EXCLUSION, FIRST_NEW_TABLE, INDEXED_VALUES, ROWS, SHARED};
 use super::{Intent, Read, Record, SharedRecord, Stage, Told, Transaction};
 use crate::fibers::block_on;
 use crate::node::Node;
+use crate::random::Random;
 
 pub struct Session {
     pub node: Arc<Node>,
@@ -36,11 +36,11 @@ pub struct Session {
 }
 
 /// An open transaction.
-struct Open {
-    number: u32,
-    snapshot: Timestamp,
+pub struct Open {
+    pub number: u32,
+    pub snapshot: Timestamp,
     _pin: SnapshotPin,
-    intent: Intent,
+    pub intent: Intent,
     fresh: Fresh,
 }
 
@@ -99,15 +99,15 @@ impl Session {
         }
     }
 
-    fn new_id(&self) -> TransactionId {
+    pub fn new_id(&self) -> TransactionId {
         new_commit_id(self.node.member.clock().now().latest)
     }
 
-    fn snapshot(&self) -> Option<Timestamp> {
+    pub fn snapshot(&self) -> Option<Timestamp> {
         block_on(self.node.committer.fresh_snapshot(Timestamp::ZERO)).ok()
     }
 
-    fn begin(&self) -> Option<Open> {
+    pub fn begin(&self) -> Option<Open> {
         let snapshot = self.snapshot()?;
         let (_pin, mut record) = (self.node.rows.pin_snapshot(snapshot), self.record.lock());
         record.last_number += 1;
@@ -141,7 +141,7 @@ impl Session {
         rows
     }
 
-    fn read(&mut self, range: RangeCheck, tau: Timestamp) -> Option<Vec<StoredRow>> {
+    pub fn read(&mut self, range: RangeCheck, tau: Timestamp) -> Option<Vec<StoredRow>> {
         let rows = self.scan(&range, tau)?;
         Some(self.note_read(range, tau, rows))
     }
@@ -235,9 +235,26 @@ impl Session {
         self.commit(open)
     }
 
-    /// Creates a table, and commits its rows ahead in two steps.
     fn load(&mut self) -> Option<()> {
         let mut open = self.begin()?;
+        let table = self.load_ahead(&mut open)?;
+        // A statement under READ COMMITTED moves the snapshot.
+        if self.random.per_mille(500) {
+            self.pause(700, 1_000);
+            open.snapshot = open.snapshot.max(self.snapshot()?);
+        }
+        let is_large = self.random.per_mille(300);
+        if is_large {
+            self.add_changes(&mut open, true)?;
+        }
+        let claims = &mut open.intent.claims;
+        claims.push(work::insertion(work::key(CATALOG, table.0), work::value(open.number, 1)));
+        claims.push(work::update(work::key(table, 0), work::value(open.number + 1, 0)));
+        self.commit(open)
+    }
+
+    /// Creates a table, and commits its rows ahead in two steps.
+    pub fn load_ahead(&mut self, open: &mut Open) -> Option<TableId> {
         let table = TableId(FIRST_NEW_TABLE + open.number);
         open.fresh.add(&table.0.to_be_bytes(), open.snapshot, 0);
         let mut first_step_rows = 0;
@@ -264,20 +281,8 @@ impl Session {
                 self.record.lock().new_tables.push(table);
             }
         }
-        self.check_own_rows(&open, table, first_step_rows)?;
-        // A statement under READ COMMITTED moves the snapshot.
-        if self.random.per_mille(500) {
-            self.pause(700, 1_000);
-            open.snapshot = open.snapshot.max(self.snapshot()?);
-        }
-        let is_large = self.random.per_mille(300);
-        if is_large {
-            self.add_changes(&mut open, true)?;
-        }
-        let claims = &mut open.intent.claims;
-        claims.push(work::insertion(work::key(CATALOG, table.0), work::value(open.number, 1)));
-        claims.push(work::update(work::key(table, 0), work::value(open.number + 1, 0)));
-        self.commit(open)
+        self.check_own_rows(open, table, first_step_rows)?;
+        Some(table)
     }
 
     /// Checks that a cursor that was opened before the second step sees only the rows of the first,
@@ -303,7 +308,7 @@ impl Session {
 
     /// Takes the newest table for garbage if the catalog does not list it, as a node does that
     /// cannot see the open transaction.
-    fn collect_garbage(&mut self) -> Option<()> {
+    pub fn collect_garbage(&mut self) -> Option<()> {
         let table = *self.record.lock().new_tables.last()?;
         let open = self.begin()?;
         if self.look_up((CATALOG, table.0, table.0 + 1), open.snapshot)?.is_empty() {
@@ -317,7 +322,7 @@ impl Session {
     }
 
     /// Commits like a switchover: it conflicts with every open transaction, but is not in the lock log.
-    fn change_role(&mut self) -> Option<()> {
+    pub fn change_role(&mut self) -> Option<()> {
         let mut open = self.begin()?;
         let value = work::value(open.number, 1);
         let write =
@@ -333,7 +338,7 @@ impl Session {
 
     /// Asks for the status of a transaction whose client has no answer. It may still be running, as
     /// on a node that this one cannot reach.
-    fn ask_status(&mut self) -> Option<()> {
+    pub fn ask_status(&mut self) -> Option<()> {
         let (place, id, xid) = {
             let record = self.record.lock();
             let mut all = record.transactions.iter().enumerate();
@@ -368,7 +373,7 @@ impl Session {
     }
 
     /// Records a transaction that is about to commit, and returns its place in the record.
-    fn register(&self, open: &Open, id: TransactionId, xid: Option<Xid>) -> usize {
+    pub fn register(&self, open: &Open, id: TransactionId, xid: Option<Xid>) -> usize {
         let (Open { number, snapshot, intent, .. }, mut record) = (open, self.record.lock());
         let (node, place) = (self.node.number, record.transactions.len());
         self.node
@@ -379,7 +384,7 @@ impl Session {
         place
     }
 
-    fn tell(&self, place: usize, told: Told) {
+    pub fn tell(&self, place: usize, told: Told) {
         self.node.trace.line(format_args!("L{place} {told:?}"));
         self.record.lock().transactions[place].told.push(told);
     }
@@ -396,38 +401,49 @@ impl Session {
         Some(())
     }
 
-    fn try_commit(&mut self, open: &Open, id: TransactionId, xid: Option<Xid>) -> Option<Told> {
-        let (committer, private) = (self.node.committer.clone(), open.fresh.prefixes());
-        let mut staged = None;
-        if open.intent.is_large {
-            let transaction = LargeTransaction {
-                snapshot: open.snapshot,
-                writes: &|range| claims_in(&open.intent, range, true),
-                locks: &|range| claims_in(&open.intent, range, false),
-                private: &private,
-                replaces_large_rows: self.random.per_mille(300),
-            };
-            staged = Some(StagedCommit::stage(&committer, &transaction).ok()?.ok()?);
-            // Other transactions meet the prepared one, and its lease may expire.
-            self.pause(500, 1_500);
-            // The statement is cancelled.
-            (!self.random.per_mille(150)).then_some(())?;
-        }
-        let mut scope = scope_of(&open.intent, private);
+    pub fn stage(&mut self, open: &Open) -> Option<StagedCommit> {
+        let transaction = LargeTransaction {
+            snapshot: open.snapshot,
+            writes: &|range| claims_in(&open.intent, range, true),
+            locks: &|range| claims_in(&open.intent, range, false),
+            private: &open.fresh.prefixes(),
+            replaces_large_rows: self.random.per_mille(300),
+        };
+        StagedCommit::stage(&self.node.committer, &transaction).ok()?.ok()
+    }
+
+    /// Submits the final commit request, unless an earlier check fails.
+    pub fn submit(
+        &self,
+        open: &Open,
+        id: TransactionId,
+        xid: Option<Xid>,
+        staged: Option<&StagedCommit>,
+    ) -> Option<Result<Timestamp, CommitFailure>> {
+        let committer = &self.node.committer;
+        let mut scope = scope_of(&open.intent, open.fresh.prefixes());
         if let Some(probe) = open.fresh.reclaim_probe(open.snapshot, || self.new_id()) {
             scope.probes.push(probe.id);
             let persistence = Persistence::Revalidate(Default::default());
             block_on(committer.probe(probe, persistence)).required().ok()?;
         }
-        let xid =
-            xid.map(|xid| check_undecided(&committer, xid, open.snapshot)).transpose().ok()?;
+        let xid = xid.map(|xid| check_undecided(committer, xid, open.snapshot)).transpose().ok()?;
         let mut request = request_of(open, id);
-        amend::for_transaction(
-            &mut request,
-            Additions { staged: staged.as_ref(), xid, lock_checks: None },
-        );
+        amend::for_transaction(&mut request, Additions { staged, xid, lock_checks: None });
         let commit = SessionCommit { session: Some(1), request, scope: Some(scope), retries: true };
-        match block_on(committer.submit(commit, |_| {})) {
+        Some(block_on(committer.submit(commit, |_| {})))
+    }
+
+    fn try_commit(&mut self, open: &Open, id: TransactionId, xid: Option<Xid>) -> Option<Told> {
+        let mut staged = None;
+        if open.intent.is_large {
+            staged = Some(self.stage(open)?);
+            // Other transactions meet the prepared one, and its lease may expire.
+            self.pause(500, 1_500);
+            // The statement is cancelled.
+            (!self.random.per_mille(150)).then_some(())?;
+        }
+        match self.submit(open, id, xid, staged.as_ref())? {
             Ok(tau) => {
                 if let Some(staged) = staged {
                     self.mark_published();

@@ -9,9 +9,9 @@ use protocol::key::{PRIMARY_INDEX, prefix};
 use protocol::storage::StoredRow;
 use protocol::transaction::ConflictClass::{Delta, Exclusive, KeyShare, NonKeyUpdate};
 use protocol::transaction::{Gap, RangeCheck, SchemaUse};
-use simulation_core::random::Random;
 
 use super::Intent;
+use crate::random::Random;
 
 /// The tables that all sessions write. The first gets most transactions.
 pub const SHARED: [TableId; 2] = [TableId(3_000), TableId(3_001)];
@@ -57,7 +57,7 @@ pub fn update(key: Bytes, value: Bytes) -> Claim {
     put(key, value, false)
 }
 
-fn deletion(key: Bytes) -> Claim {
+pub fn deletion(key: Bytes) -> Claim {
     Claim { key, class: Some(Exclusive), write: Some(None) }
 }
 
@@ -113,9 +113,14 @@ pub fn change_index(intent: &mut Intent, random: &mut Random, number: u32, seen:
     let neighbour = seen.iter().rfind(|entry| entry.key < end);
     let start = neighbour.map_or(floor.clone(), |entry| indexed_part(&entry.key));
     intent.gaps.push(Gap { floor, range: RangeCheck { start, end } });
+    intent.claims.push(exclusion_entry(indexed, number));
+}
+
+/// Adds an entry for the transaction `number` to the index with an exclusion constraint.
+pub fn exclusion_entry(indexed: u32, number: u32) -> Claim {
     let row = number.to_be_bytes();
     let entry = [&key(EXCLUSION, indexed)[..], &row].concat();
-    intent.claims.push(insertion(entry.into(), [&[0, 4][..], &row].concat().into()));
+    insertion(entry.into(), [&[0, 4][..], &row].concat().into())
 }
 
 /// The key of an index entry, without the number of its row.

@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use replication::{Command, Error, Operation, Outcome, Replication, Status};
-use simulation_core::plan::{MILLI, SECOND};
 use topology::ClusterRole;
 
 use self::cluster::{Chain, read_chain};
 use self::directory::Saved;
 use super::{Provision, RECOVERY, World};
+use crate::clock::{MILLI, SECOND};
 use crate::plan::Mutant;
 
 /// The simulated time between two checks of the rows of all clusters.

@@ -3,7 +3,7 @@
 //! interleaving must uphold the guarantees. If the coordinator skips commit wait, some interleaving
 //! must violate one.
 
-use model::{Action, Property, World, explore, scenarios};
+use model::{Action, Bug, Property, World, explore, scenarios};
 use protocol::transaction::Outcome;
 
 const MAX_STATES: usize = 1_500_000;
@@ -25,7 +25,7 @@ fn lone_commit() -> World {
 
 #[test]
 fn model_checker_catches_an_early_acknowledgement_that_skips_commit_wait() {
-    let report = explore(&lone_commit().without_commit_wait(), MAX_STATES);
+    let report = explore(&lone_commit().with_bug(Bug::SkipCommitWait), MAX_STATES);
     let found = report.found.as_ref().map(|(violation, _)| violation.property);
     assert_eq!(found, Some(Property::L1), "{}", report.trace());
 }

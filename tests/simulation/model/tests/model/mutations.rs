@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout)]
 
 use adjudicator::Mutation;
-use model::{Property, explore, scenarios};
+use model::{Bug, Property, explore, scenarios};
 
 const MAX_STATES: usize = 1_500_000;
 
@@ -94,4 +94,21 @@ fn model_checker_catches_a_new_leader_aborting_its_predecessors_commit() {
 #[test]
 fn model_checker_catches_a_commit_below_an_announced_closed_timestamp() {
     caught_in("pair, push", Mutation::ForgetPushedTimestamp, &[Property::I2, Property::F2]);
+}
+
+/// The property that a bug of the journals violates in the scenario `name`.
+fn violated_by(bug: Bug, name: &str) -> Option<Property> {
+    let scenario = scenarios::all().into_iter().find(|one| one.name == name).expect("a scenario");
+    let report = explore(&scenario.world(None).with_bug(bug), MAX_STATES);
+    report.found.map(|(violation, _)| violation.property)
+}
+
+#[test]
+fn model_checker_catches_a_journal_that_acknowledges_before_a_quorum() {
+    assert_eq!(violated_by(Bug::AcknowledgeBeforeQuorum, "pair, crash"), Some(Property::D1));
+}
+
+#[test]
+fn model_checker_catches_a_journal_that_accepts_a_deposed_leader() {
+    assert_eq!(violated_by(Bug::DeposedLeaderAppends, "pair, stale leader"), Some(Property::F1));
 }

@@ -7,6 +7,7 @@
 //!
 //! Checks: K1, K2, K4, K5
 
+pub(crate) mod scenarios;
 mod session;
 mod verdict;
 
@@ -41,7 +42,7 @@ const MARKS: &[&str] = &[
 ];
 
 const fn bug(description: &'static str, fault: &'static str, inject: fn()) -> Bug {
-    Bug { description, plan: "advisory:calm", seed: 0, fault, inject }
+    Bug { description, plan: "advisory:calm", fault, inject }
 }
 
 const BUGS: &[Bug] = &[
@@ -67,12 +68,6 @@ const BUGS: &[Bug] = &[
     bug("advisory: the last waiter is served first", "Advisory K4", || {
         Mutation::JumpQueue.inject();
     }),
-    Bug {
-        seed: 8,
-        ..bug("advisory: each node aborts a member of a deadlock", "Advisory K4", || {
-            Mutation::AbortWholeCycle.inject();
-        })
-    },
     bug("advisory: grants do not conflict", "Advisory K5", || Mutation::SkipGrantKey.inject()),
     bug("advisory: a session commits after its lease is revoked", "Advisory K5", || {
         Mutation::CommitWithoutLease.inject();

@@ -19,7 +19,6 @@ use parking_lot::Mutex;
 use protocol::key::{LOCK_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::{CommitRequest, Refusal, Write};
 use protocol::{TableId, Timestamp};
-use simulation_core::random::Random;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use types::{SqlError, SqlResult, sqlstate};
@@ -29,6 +28,7 @@ use crate::coordination::lock_rows::SimulatedHost;
 use crate::fibers::{self, block_on};
 use crate::large::{Stage, work};
 use crate::node::Setup;
+use crate::random::Random;
 
 /// Has one row for each lock.
 const GUARDED: TableId = TableId(4_300);

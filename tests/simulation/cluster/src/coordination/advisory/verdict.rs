@@ -15,9 +15,9 @@ use locks::deadlock::shortest_cycle;
 use protocol::Timestamp;
 use protocol::key::{LOCK_TABLE, PRIMARY_INDEX, prefix};
 use protocol::transaction::DecidedTransaction;
-use simulation_core::plan::MILLI;
 
 use super::{Record, Stake};
+use crate::clock::MILLI;
 use crate::trace::Trace;
 
 /// Without faults, most waiters ask for a free lock within this time.

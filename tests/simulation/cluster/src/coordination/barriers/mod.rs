@@ -38,7 +38,7 @@ const MARKS: &[&str] = &[
 ];
 
 const fn bug(description: &'static str, fault: &'static str, inject: fn()) -> Bug {
-    Bug { description, plan: "barriers:calm", seed: 0, fault, inject }
+    Bug { description, plan: "barriers:calm", fault, inject }
 }
 
 const BUGS: &[Bug] = &[

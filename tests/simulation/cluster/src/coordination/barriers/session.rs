@@ -13,7 +13,6 @@ use coordination::lock_rows::Host;
 use parking_lot::Mutex;
 use protocol::transaction::{Check, ConflictClass, Refusal, SchemaUse, Write};
 use protocol::{TableId, Timestamp};
-use simulation_core::random::Random;
 use tokio::time::{sleep, timeout};
 use types::SqlResult;
 use uuid::Uuid;
@@ -23,6 +22,7 @@ use crate::coordination::lock_rows::SimulatedHost;
 use crate::fibers::block_on;
 use crate::large::{Stage, work};
 use crate::node::Setup;
+use crate::random::Random;
 
 pub const DATABASE: u32 = 77;
 pub const LEASE: Duration = Duration::from_secs(2);

@@ -15,11 +15,11 @@ use commit::timestamp_of;
 use protocol::key::SystemIndex;
 use protocol::transaction::DecidedTransaction;
 use protocol::{TableId, Timestamp};
-use simulation_core::plan::MILLI;
 use uuid::Uuid;
 
 use super::session::{DATABASE, LEASE, setting};
 use super::{Barrier, Record, Transaction};
+use crate::clock::MILLI;
 use crate::trace::Trace;
 
 /// More than clocks differ, and than a commit takes to reach all nodes without faults.

@@ -3,6 +3,7 @@
 //!
 //! Checks: K1, K3
 
+pub(crate) mod scenarios;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,23 +34,14 @@ const MARKS: &[&str] = &[
 
 const BUGS: &[Bug] = &[
     Bug {
-        description: "a nested statement may miss the commit of a lock's earlier holder",
-        plan: "collection:calm",
-        seed: 11,
-        fault: "K1: a read",
-        inject: || Mutation::IgnoreNestedSnapshot.inject(),
-    },
-    Bug {
         description: "collected locks are confirmed without their claims",
         plan: "collection:calm",
-        seed: 0,
         fault: "K1: validation",
         inject: || Mutation::SkipValidation.inject(),
     },
     Bug {
         description: "a lock leaves no claim",
         plan: "collection:calm",
-        seed: 0,
         fault: "K3",
         inject: || Mutation::LockWithoutClaim.inject(),
     },

@@ -16,7 +16,6 @@ use locks::{Acquire, Handle, Mode, Owner, Status, Wait};
 use protocol::Timestamp;
 use protocol::key::{PRIMARY_INDEX, prefix, spread_table};
 use protocol::transaction::{Check, ConflictClass, Refusal, Write};
-use simulation_core::random::Random;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::{Holder, Kind, Record};
@@ -24,6 +23,7 @@ use crate::coordination::lock_service;
 use crate::fibers::block_on;
 use crate::large::Stage;
 use crate::node::{Node, Setup};
+use crate::random::Random;
 
 const ROOM_TABLE: u32 = 91_000;
 const BOOKING_TABLE: u32 = 91_001;
@@ -32,7 +32,7 @@ const ROOMS: u8 = 4;
 const PROCESS_ID: i32 = 91_000;
 const RANDOM_STREAM: u64 = 91;
 /// The first leader transfers are over after this time.
-const SETTLING: Duration = Duration::from_secs(2);
+pub const SETTLING: Duration = Duration::from_secs(2);
 
 fn key_in(table: u32, rest: &[u8]) -> Bytes {
     [&prefix(spread_table(table), PRIMARY_INDEX)[..], rest].concat().into()
@@ -49,10 +49,12 @@ pub struct Session {
     handle: Arc<Handle>,
     random: RefCell<Random>,
     keeps_locks: bool,
+    /// Whether a scenario drives the session, so that nothing happens by chance.
+    is_scripted: bool,
 }
 
 /// A transaction under READ COMMITTED, and its statement.
-struct Open<'a> {
+pub struct Open<'a> {
     session: &'a Session,
     held: HeldLocks<(), ()>,
     /// The statement's snapshot.
@@ -71,7 +73,20 @@ impl Session {
             handle: lock_service::connect(node, setup).handle(owner),
             random: RefCell::new(setup.random(RANDOM_STREAM)),
             keeps_locks: node.plan.mix == "calm",
+            is_scripted: node.plan.scenario.is_some(),
         }
+    }
+
+    /// Another session of the same node.
+    pub fn sibling(&self) -> Session {
+        let owner = Owner { process_id: PROCESS_ID, ..self.handle.owner() };
+        let handle = lock_service::connect(&self.node, &self.setup).handle(owner);
+        Session { handle, ..Session::new(&self.node, &self.setup, self.record.clone()) }
+    }
+
+    pub fn begin(&self) -> Option<Open<'_>> {
+        let snapshot = self.snapshot(Timestamp::ZERO)?;
+        Some(Open { session: self, held: HeldLocks::default(), snapshot, latest: snapshot.into() })
     }
 
     pub fn run(&self) {
@@ -87,7 +102,7 @@ impl Session {
     }
 
     fn happens(&self, per_mille: u64) -> bool {
-        self.random.borrow_mut().per_mille(per_mille)
+        !self.is_scripted && self.random.borrow_mut().per_mille(per_mille)
     }
 
     fn pause(&self, most_ms: u64) {
@@ -117,10 +132,9 @@ impl Session {
     }
 
     fn book(&self) -> Option<()> {
-        let snapshot = self.snapshot(Timestamp::ZERO)?;
+        let open = self.begin()?;
+        let snapshot = open.snapshot;
         let _pin = self.node.rows.pin_snapshot(snapshot);
-        let open =
-            Open { session: self, held: HeldLocks::default(), snapshot, latest: snapshot.into() };
         let first = self.random.borrow_mut().below(ROOMS.into()) as u8;
         let mut rooms: Vec<u8> = (first..ROOMS).take(1 + usize::from(self.happens(300))).collect();
         // Without a nested statement, a statement relies on the claims of the earlier holders. So only
@@ -167,7 +181,7 @@ impl Session {
     }
 
     /// Commits a booking, which conflicts with nothing. Some holders also create or delete their room.
-    fn commit(&self, holder: Holder, tau_start: Timestamp) -> Result<Timestamp, CommitFailure> {
+    pub fn commit(&self, holder: Holder, tau_start: Timestamp) -> Result<Timestamp, CommitFailure> {
         let id = new_commit_id(self.node.member.clock().now().latest);
         let (keys, mut writes) = (keys_of(&holder.rooms), Vec::new());
         if let Some(key) =
@@ -191,7 +205,7 @@ impl Session {
     }
 }
 
-fn keys_of(rooms: &[u8]) -> Vec<Bytes> {
+pub fn keys_of(rooms: &[u8]) -> Vec<Bytes> {
     let mut keys: Vec<Bytes> = rooms.iter().map(|room| key_in(ROOM_TABLE, &[*room])).collect();
     keys.sort();
     keys
@@ -199,7 +213,7 @@ fn keys_of(rooms: &[u8]) -> Vec<Bytes> {
 
 impl Open<'_> {
     /// A function's statement takes a new snapshot, or shares the last one.
-    fn nested_snapshot(&self) -> Option<Timestamp> {
+    pub fn nested_snapshot(&self) -> Option<Timestamp> {
         if self.session.happens(500) {
             self.latest.set(self.session.snapshot(self.latest.get())?);
         }
@@ -208,7 +222,7 @@ impl Open<'_> {
     }
 
     /// Takes the locks in order, and releases those of deleted rooms.
-    fn wait_for(&self, keys: &[Bytes]) -> Option<()> {
+    pub fn wait_for(&self, keys: &[Bytes]) -> Option<()> {
         let (handle, mode) = (self.handle(), Mode::Update);
         let missing: Vec<Bytes> =
             keys.iter().filter(|key| !self.held.holds(key, mode)).cloned().collect();

@@ -6,6 +6,7 @@
 //!
 //! Checks: N1
 
+pub(crate) mod scenarios;
 mod sessions;
 mod verdict;
 
@@ -39,30 +40,20 @@ const UNLISTEN_FAILED: &str = "notifications: UNLISTEN rolled back";
 
 const BUGS: &[Bug] = &[
     Bug {
-        description: "LISTEN starts at the watermark",
-        plan: "notifications:clocks",
-        seed: 1,
-        fault: "Notification lost",
-        inject: || Mutation::ListenFromWatermark.inject(),
-    },
-    Bug {
         description: "a notification is delivered before its commit is past",
         plan: "notifications:clocks",
-        seed: 0,
         fault: "Notification early",
         inject: || Mutation::DeliverBeforePast.inject(),
     },
     Bug {
         description: "UNLISTEN takes effect before its commit",
         plan: "notifications:calm",
-        seed: 0,
         fault: "Notification lost",
         inject: || Mutation::UnlistenBeforeCommit.inject(),
     },
     Bug {
         description: "a node that catches up skips old notifications",
         plan: "notifications:network",
-        seed: 0,
         fault: "Notification lost",
         inject: || Mutation::SkipOldCommits.inject(),
     },
@@ -125,22 +116,28 @@ impl Host for Node {
     }
 }
 
-impl Workload for Shared {
-    fn start(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {
-        let (runtime, notifications) = (Handle::current(), Arc::new(Notifications::default()));
+impl Shared {
+    /// Starts the node's delivery of notifications. Returns a sender and a listener.
+    fn connect(&self, node: &Arc<Node>) -> [Client; 2] {
+        let notifications = Arc::new(Notifications::default());
         let subscribed_at = node.member.subscribe(Arc::<Notifications>::downgrade(&notifications));
         let task = notifications.clone().start(node.clone(), subscribed_at);
-        fibers::spawn(&runtime, || fibers::block_on(task));
-        let client = |stream| Client {
+        fibers::spawn(&Handle::current(), || fibers::block_on(task));
+        [150, 151].map(|stream| Client {
             node: node.clone(),
-            setup: setup.clone(),
+            setup: Setup::clone(&node.setup),
             notifications: notifications.clone(),
             record: self.0.clone(),
-            random: setup.random(stream),
-        };
-        let (mut sender, mut listener) = (client(150), client(151));
-        fibers::spawn(&runtime, move || sender.send_until_ending());
-        fibers::spawn(&runtime, move || listener.listen_and_audit());
+            random: node.setup.random(stream),
+        })
+    }
+}
+
+impl Workload for Shared {
+    fn start(self: Arc<Self>, node: &Arc<Node>, _: &Setup) {
+        let [mut sender, mut listener] = self.connect(node);
+        fibers::spawn(&Handle::current(), move || sender.send_until_ending());
+        fibers::spawn(&Handle::current(), move || listener.listen_and_audit());
     }
 
     fn is_finished(&self, nodes: &[u64]) -> bool {

@@ -3,15 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use commit::{new_commit_id, request_at};
 use coordination::notifications::stored::{self, Sender};
 use coordination::notifications::{Host, ListenAction, Mailbox, Notifications};
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use protocol::key::prefix_end;
-use protocol::storage::{Direction, ScanRequest};
-use simulation_core::random::Random;
 use tokio::time::{sleep, timeout};
 
 use super::{CHANNELS, Heard, Record, Session, Subscription, UNLISTEN_FAILED};
@@ -19,6 +15,7 @@ use crate::clock::START;
 use crate::fibers::block_on;
 use crate::large::Stage;
 use crate::node::{Node, Setup};
+use crate::random::Random;
 use crate::world::INITIAL_COMMIT;
 
 const DATABASE: u32 = 5;
@@ -55,7 +52,7 @@ impl Client {
     }
 
     /// Commits a notification on each of `channels`. Returns the transaction's number if that is acknowledged.
-    fn notify(&mut self, channels: Vec<&'static str>) -> Option<u64> {
+    pub fn notify(&mut self, channels: Vec<&'static str>) -> Option<u64> {
         let (committer, mut record) = (&self.node.committer, self.record.lock());
         let number = record.sent.len() as u64;
         record.sent.insert(number, channels.clone());
@@ -87,7 +84,7 @@ impl Client {
     }
 
     /// The mailbox's process id is one more than the session's place in the record.
-    fn connect(&self) -> Arc<Mailbox> {
+    pub fn connect(&self) -> Arc<Mailbox> {
         let sessions = &mut self.record.lock().sessions;
         sessions.push(Session { node: self.node.number, ..Session::default() });
         self.notifications.mailbox(sessions.len() as i32, DATABASE)
@@ -198,8 +195,8 @@ impl Client {
         self.audit(&mailbox);
     }
 
-    /// Waits until the session has heard a last commit of its own, and all stored rows have expired.
-    fn audit(&mut self, mailbox: &Arc<Mailbox>) {
+    /// Waits until the session has heard a last commit of its own.
+    pub fn audit(&mut self, mailbox: &Arc<Mailbox>) {
         self.change(mailbox, &CHANNELS.map(|name| ListenAction::Begin(name.to_owned())), true);
         let last = loop {
             self.pause(100);
@@ -212,24 +209,6 @@ impl Client {
         {
             self.hear(mailbox, 500);
         }
-        while self.has_rows().unwrap_or(true) {
-            self.pause(500);
-        }
         self.record.lock().audited.insert(self.node.number);
-    }
-
-    fn has_rows(&self) -> Option<bool> {
-        let start = stored::key_prefix();
-        let request = ScanRequest {
-            end: prefix_end(&start)?.into(),
-            start: Bytes::copy_from_slice(&start),
-            tau: self.node.rows.watermark(),
-            direction: Direction::Ascending,
-            filter: None,
-            limit: None,
-        };
-        let (mut cursor, mut rows) = (self.node.rows.scan(request).ok()?, Vec::new());
-        while rows.is_empty() && cursor.next_batch(&mut rows, 1).ok()? {}
-        Some(!rows.is_empty())
     }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordination::notifications::stored::{RowId, key_prefix};
 use protocol::Timestamp;
 use protocol::transaction::DecidedTransaction;
-use simulation_core::plan::SECOND;
 
 use super::{HEARD_LATE, Heard, Record, Session};
+use crate::clock::SECOND;
 use crate::trace::Trace;
 
 /// The number of the transaction whose notifications `commit` sends.

@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
 use protocol::storage::ReadStorage;
 use protocol::{JournalId, ServiceId};
-use simulation_core::random::Random;
 use tokio::runtime::Handle;
 use transport::{Caller, Class, Route, Service};
 
 use super::{FORWARDED, UNANSWERED};
 use crate::fibers;
 use crate::node::Node;
+use crate::random::Random;
 
 /// A service that simulated nodes do not otherwise have.
 const SERVICE: ServiceId = ServiceId::FlowControl;
@@ -37,7 +37,7 @@ impl Sequences {
         // The services belong to the node, so only a task may keep it alive.
         node.services.register(SERVICE, Arc::new(Allocator(Arc::downgrade(&sequences))));
         let kept = sequences.clone();
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             let _kept = kept;
             std::future::pending::<()>().await;
         });

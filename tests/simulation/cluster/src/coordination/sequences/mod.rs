@@ -8,12 +8,13 @@
 //! Checks: K1, Q1, Q2
 
 mod host;
+pub(crate) mod scenarios;
 mod session;
 mod verdict;
 
 use std::sync::Arc;
 
-use coordination::sequences::Mutation;
+use coordination::sequences::{Definition, Mutation, Sequence};
 use parking_lot::Mutex;
 use protocol::transaction::DecidedTransaction;
 use tokio::runtime::Handle;
@@ -44,7 +45,7 @@ const fn bug(
     fault: &'static str,
     inject: fn(),
 ) -> Bug {
-    Bug { description, plan, seed: 0, fault, inject }
+    Bug { description, plan, fault, inject }
 }
 
 const BUGS: &[Bug] = &[
@@ -67,12 +68,6 @@ const BUGS: &[Bug] = &[
     bug("fetched sequence values outlive a lock", "sequences:calm", UNORDERED, || {
         Mutation::KeepValuesAcrossLock.inject();
     }),
-    Bug {
-        seed: 12,
-        ..bug("nextval does not wait for a pending setval", "sequences:distant", OUTDATED, || {
-            Mutation::IgnorePendingEpoch.inject();
-        })
-    },
     bug("an allocator ignores a pending reservation", "sequences:distant", UNORDERED, || {
         Mutation::IgnorePendingReservation.inject();
     }),
@@ -86,6 +81,19 @@ const PLAIN: Oid = 9_001;
 const ORDERED: Oid = 9_002;
 /// Each `setval` begins an era of this many values, which no other has.
 const ERA: i64 = 1 << 40;
+
+fn sequence(oid: Oid, generation: u64) -> Sequence<'static> {
+    let definition = Definition {
+        start: 1,
+        increment: 1,
+        minimum: 1,
+        maximum: i64::MAX,
+        cache: 1,
+        generation,
+        ..Definition::default()
+    };
+    Sequence { oid, name: "s", definition }
+}
 
 /// A call that has returned.
 #[derive(Clone, Copy, Debug)]

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use commit::uncertain_reads::UncertainReads;
 use coordination::sequences::ordered::{self, OrderedRequest, ValuesRequest};
-use coordination::sequences::{Definition, Draw, Draws, FetchedValues, Sequence};
+use coordination::sequences::{Draw, Draws, FetchedValues, Sequence};
 use parking_lot::Mutex;
 use protocol::Timestamp;
-use simulation_core::random::Random;
 use tokio::time::{sleep, timeout};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -17,6 +16,7 @@ use super::{Call, ERA, ORDERED, PLAIN, Record, SET, TIMED_OUT};
 use crate::fibers::block_on;
 use crate::large::Stage;
 use crate::node::Setup;
+use crate::random::Random;
 use crate::world::INITIAL_COMMIT;
 
 pub(super) struct Session {
@@ -62,16 +62,7 @@ impl Session {
     }
 
     fn sequence(&self, oid: Oid) -> Sequence<'static> {
-        let definition = Definition {
-            start: 1,
-            increment: 1,
-            minimum: 1,
-            maximum: i64::MAX,
-            cache: 1,
-            generation: self.record.lock().generation,
-            ..Definition::default()
-        };
-        Sequence { oid, name: "s", definition }
+        super::sequence(oid, self.record.lock().generation)
     }
 
     fn snapshot(&self) -> SqlResult<Timestamp> {

@@ -11,8 +11,8 @@ use locks::deadlock::Member;
 use locks::{Mode, Owner};
 use parking_lot::Mutex;
 use protocol::JournalId;
-use simulation_core::plan::MILLI;
 
+use crate::clock::MILLI;
 use crate::node::{Node, Setup};
 
 /// The time of what has not happened.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use locks::{Grant, Owner, Request, Response, Routed, Router, Target};
 use parking_lot::Mutex;
 use protocol::journal::BoxFuture;
-use simulation_core::plan::MILLI;
-use simulation_core::random::Random;
 
 use super::history::{NEVER, Recorder};
+use crate::clock::MILLI;
+use crate::random::Random;
 
 /// A request that takes longer than this has met a fault.
 const SLOW: u64 = 900 * MILLI;
@@ -70,7 +70,7 @@ impl Router for Link {
         let is_late = takes_locks && random.per_mille(200);
         let delay = is_late.then(|| Duration::from_millis(random.below(DELAY_MILLIS_MAX)));
         let link = self.clone();
-        let task = tokio::spawn(async move {
+        let task = runtime::spawn(async move {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;
             }

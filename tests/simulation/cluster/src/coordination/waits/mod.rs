@@ -44,63 +44,54 @@ const BUGS: &[Bug] = &[
     Bug {
         description: "a lock table serves a request that arrives after its release",
         plan: "waits:calm",
-        seed: 0,
         fault: "Released lock",
         inject: || locks::Mutation::ServeReleased.inject(),
     },
     Bug {
         description: "a cancelled lock request stays in its queue",
         plan: "waits:calm",
-        seed: 0,
         fault: "Released lock",
         inject: || Mutation::KeepCancelled.inject(),
     },
     Bug {
         description: "a lock counts as busy after its holder's COMMIT was acknowledged",
         plan: "waits:distant",
-        seed: 0,
         fault: "Released lock",
         inject: || locks::Mutation::IgnoreCommits.inject(),
     },
     Bug {
         description: "a released lock goes to the newest waiter",
         plan: "waits:calm",
-        seed: 0,
         fault: "Queue order",
         inject: || locks::Mutation::GrantNewest.inject(),
     },
     Bug {
         description: "a lock table does not wake its waiters",
         plan: "waits:calm",
-        seed: 0,
         fault: "Late grant",
         inject: || locks::Mutation::ForgetWake.inject(),
     },
     Bug {
         description: "a node does not verify that its waiters are still queued",
         plan: "waits:network",
-        seed: 0,
         fault: "Liveness: the workload `waits`",
         inject: || locks::Mutation::TrustWakes.inject(),
     },
     Bug {
         description: "nobody searches for deadlocks",
         plan: "waits:calm",
-        seed: 0,
         fault: "Liveness: the workload `waits`",
         inject: || Mutation::NoSearch.inject(),
     },
     Bug {
         description: "a waiter does not move ahead to end a deadlock of queues",
         plan: "waits:calm",
-        seed: 0,
         fault: "Liveness: the workload `waits`",
         inject: || Mutation::NoOvertaking.inject(),
     },
     Bug {
         description: "each member of a deadlock is a victim",
         plan: "waits:calm",
-        seed: 0,
         fault: "Victim",
         inject: || locks::Mutation::KeepVictims.inject(),
     },
@@ -132,7 +123,7 @@ impl Host for WithoutAdvisoryLocks {
 impl Workload for Record {
     fn start_without_sessions(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {
         lock_service::connect(node, setup);
-        tokio::spawn(Recorder::new(&self.history, setup).watch(node.clone()));
+        runtime::spawn(Recorder::new(&self.history, setup).watch(node.clone()));
     }
 
     fn start(self: Arc<Self>, node: &Arc<Node>, setup: &Setup) {

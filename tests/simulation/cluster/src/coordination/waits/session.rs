@@ -11,14 +11,14 @@ use locks::{
 };
 use protocol::transaction::Write;
 use protocol::{JournalId, TableId, Timestamp};
-use simulation_core::plan::SECOND;
-use simulation_core::random::Random;
 use tokio::time::{sleep, timeout};
 
 use super::history::{Answer, Claim, NEVER, Recorder};
+use crate::clock::SECOND;
 use crate::large::Stage;
 use crate::large::work::key;
 use crate::node::Node;
+use crate::random::Random;
 use crate::world::INITIAL_COMMIT;
 
 const TABLE: TableId = TableId(5_100);

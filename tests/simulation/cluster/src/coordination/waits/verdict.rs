@@ -17,9 +17,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use locks::Mode;
 use locks::deadlock::Member;
-use simulation_core::plan::{MILLI, SECOND};
 
 use super::history::{Answer, Claim, History, NEVER};
+use crate::clock::{MILLI, SECOND};
 use crate::trace::Trace;
 
 /// How long a message, or a node's view of the leaders, may lag without an outage.

@@ -7,13 +7,25 @@ use std::time::Duration;
 
 use membership::{Command, NodeError};
 use protocol::{JournalId, ServiceId};
-use simulation_core::plan::SECOND;
 
-use super::{Step, ensure};
+use super::{Clients, Scenario, Step, ensure};
+use crate::clock::SECOND;
 use crate::damage::Directory;
-use crate::node::{Exit, Node};
-use crate::operator::Operator;
+use crate::operator::{Operation, Operator};
 use crate::world::World;
+
+pub const LOST_COMMITS: Scenario = splitting("lost-commits", lost_commits);
+pub const REUSED_TERM: Scenario = splitting("reused-term", reused_term);
+pub const WAITING_HOLDER: Scenario = splitting("waiting-holder", waiting_holder);
+pub const FIRST_COPY: Scenario = splitting("first-copy", first_copy).with(|plan| {
+    plan.set_nodes(1, 3);
+    plan.shards = 1 + plan.seed as u32 % 2;
+    plan.script = vec![Operation::Join(vec![2, 3])];
+});
+
+const fn splitting(name: &'static str, run: fn(&mut World) -> Step) -> Scenario {
+    Scenario::new(name, run).clients(Clients::Never)
+}
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const JOURNAL: JournalId = JournalId(0);
@@ -33,28 +45,9 @@ fn commit(world: &mut World, copies: u32) -> Step {
     execute(world, Command::Set { journal_replicas, leader_regions, placement, divide, copies })
 }
 
-/// Starts a machine unless it runs, and returns the error with which its process ends.
-fn run_to_exit(world: &mut World, index: usize, violation: &str) -> Step<NodeError> {
-    start_to_exit(world, index);
-    await_exit(world, index, violation)
-}
-
-fn start_to_exit(world: &mut World, index: usize) {
-    world.machines[index].may_exit = true;
-    world.start(index);
-}
-
-fn await_exit(world: &mut World, index: usize, violation: &str) -> Step<NodeError> {
-    world.until(violation, |world| !world.is_up(index))?;
-    match world.machines[index].exit.take() {
-        Some(Exit::Error(error)) => Ok(error),
-        Some(Exit::JoinInterrupted) | None => Err(violation.to_owned()),
-    }
-}
-
 /// The machine must end with the error after which a server neither restarts nor joins again.
 fn expect_refusal(world: &mut World, index: usize, violation: &str) -> Step {
-    match run_to_exit(world, index, violation)? {
+    match world.run_to_exit(index, violation)? {
         NodeError::DataDirectory(_) => Ok(()),
         other => Err(format!("{violation}: {other:?}")),
     }
@@ -76,7 +69,7 @@ fn start_all_but_second(world: &mut World) -> Step {
 }
 
 /// The third node lags, the first is an old copy, and the second is down while they elect a leader.
-pub(super) fn lost_commits(world: &mut World) -> Step {
+fn lost_commits(world: &mut World) -> Step {
     world.kill(2);
     commit(world, 3)?;
     world.pass(SECOND)?;
@@ -87,28 +80,28 @@ pub(super) fn lost_commits(world: &mut World) -> Step {
     (0..2).for_each(|index| world.kill(index));
     copy.put_back(&world.machines[0]);
     start_all_but_second(world)?;
-    start_to_exit(world, 1);
+    world.start_to_exit(1);
     expect_lasting_alert(world)
 }
 
 /// Like [`lost_commits`], but the copy is from before the election after the third node's failure. The two
 /// sides then have different entries with the same ids.
-pub(super) fn reused_term(world: &mut World) -> Step {
+fn reused_term(world: &mut World) -> Step {
     if !reuse_term(world)? {
         return Ok(());
     }
     start_all_but_second(world)?;
-    start_to_exit(world, 1);
+    world.start_to_exit(1);
     expect_lasting_alert(world)
 }
 
 /// Like [`reused_term`], but the second node starts first, and waits for all voters.
-pub(super) fn waiting_holder(world: &mut World) -> Step {
+fn waiting_holder(world: &mut World) -> Step {
     if !reuse_term(world)? {
         return Ok(());
     }
     world.machines[1].directory.lock().waits_for_voters = true;
-    start_to_exit(world, 1);
+    world.start_to_exit(1);
     world.pass(3 * SECOND)?;
     start_all_but_second(world)?;
     expect_lasting_alert(world)
@@ -116,15 +109,7 @@ pub(super) fn waiting_holder(world: &mut World) -> Step {
 
 /// Elects two leaders for one term, and stops all nodes. `false` if an election has needed several terms.
 fn reuse_term(world: &mut World) -> Step<bool> {
-    let third = u64::from(world.machines[2].id());
-    let leads = |node: &Node| node.member.journals().leader(JOURNAL) == Some(third);
-    for index in 0..2 {
-        // Only the leader accepts this.
-        world.call(index, move |node| async move {
-            node.member.journals().transfer_leader(JOURNAL, third).await.is_ok()
-        })?;
-    }
-    world.until("node 3 does not lead", |world| world.nodes().all(leads))?;
+    world.make_leader(2, JOURNAL)?;
     commit(world, 3)?;
     let copy = Directory::of(&world.machines[0]);
     world.kill(2);
@@ -146,7 +131,7 @@ fn reuse_term(world: &mut World) -> Step<bool> {
 
 /// The second node has been started, and has commits that the two others have lost.
 fn expect_lasting_alert(world: &mut World) -> Step {
-    let ended = await_exit(world, 1, "the holder of lost commits goes on")?;
+    let ended = world.await_exit(1, "the holder of lost commits goes on")?;
     let is_kept = matches!(ended, NodeError::Restart(_));
     ensure(is_kept, &format!("the holder of lost commits joins again: {ended:?}"))?;
     expect_refusal(world, 1, "the holder of lost commits starts again")?;
@@ -162,7 +147,7 @@ fn expect_lasting_alert(world: &mut World) -> Step {
 }
 
 /// The first node goes back to the time when it was the only voter.
-pub(super) fn first_copy(world: &mut World) -> Step {
+fn first_copy(world: &mut World) -> Step {
     let (plan, copy) = (world.plan.clone(), Directory::of(&world.machines[0]));
     let joins = Operator::scripted(&plan, &mut world.random);
     world.complete(joins);

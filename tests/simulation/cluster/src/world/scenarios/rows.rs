@@ -1,5 +1,8 @@
 //! Scenarios in which a node may have the only intact copy of some rows, and so must keep and supply them.
 //!
+//! Simulated storage has no blocks. So a node that cannot supply its rows lacks the service for
+//! them, and the scenario calls the steps that the server takes after it has found damage.
+//!
 //! Checks: R1
 
 use std::time::Duration;
@@ -11,15 +14,34 @@ use protocol::paging::RemoteReadError;
 use protocol::slots::SlotSet;
 use protocol::{ServiceId, Timestamp};
 use runtime::files::SimulatedFiles;
-use simulation_core::plan::SECOND;
 use storage::engine::{KeyRange, Space};
 use storage::repair::RangePart;
 use transport::{Class, Route, Transport};
 
-use super::{Step, ensure};
+use super::{Clients, Scenario, Step, ensure};
+use crate::clock::SECOND;
 use crate::delivered::Positions;
 use crate::node::AWAITS_COPY;
+use crate::plan::parse_role;
 use crate::world::World;
+
+pub const REPLACE_STORAGE: Scenario =
+    Scenario::new("replace-storage", replace_storage).clients(Clients::During).with(|plan| {
+        plan.shards = 1 + plan.seed as u32 % 2;
+        plan.roles = ["full", "1/2", "2/2"].map(|role| parse_role(role).expect("a role")).into();
+    });
+pub const LAGGING_DONOR: Scenario =
+    Scenario::new("lagging-donor", lagging_donor).clients(Clients::During).with(|plan| {
+        plan.journal_retention_bytes = Some(0);
+        plan.segment_bytes = 16 << 10;
+        plan.retention = 330 * SECOND;
+        plan.repair_after = 300 * SECOND;
+    });
+pub const REJOIN: Scenario =
+    Scenario::new("rejoin", rejoin).clients(Clients::During).with(|plan| {
+        plan.shards = 1 + plan.seed as u32 % 2;
+        plan.has_own_ids = false;
+    });
 
 const SNAPSHOTS: ServiceId = ServiceId::ResumableSnapshot;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -48,7 +70,7 @@ fn fail_replacement(world: &mut World, although: &str) -> Step {
 }
 
 /// Each of the first node's peers has half of its slots.
-pub(super) fn replace_storage(world: &mut World) -> Step {
+fn replace_storage(world: &mut World) -> Step {
     let services = [world.withhold(1, SNAPSHOTS)?, world.withhold(2, SNAPSHOTS)?];
     fail_replacement(world, "no node supplies a copy")?;
     let [second, third] = services;
@@ -71,7 +93,12 @@ pub(super) fn replace_storage(world: &mut World) -> Step {
 }
 
 /// Whether the machine has asked to trim more than `margin` entries beyond `positions`.
-fn has_trimmed_past(world: &World, index: usize, positions: &Positions, margin: u64) -> bool {
+pub(super) fn has_trimmed_past(
+    world: &World,
+    index: usize,
+    positions: &Positions,
+    margin: u64,
+) -> bool {
     let trimmed = world.machines[index].trimmed.lock();
     positions
         .iter()
@@ -92,7 +119,7 @@ fn supplies_range(world: &mut World, tau: Timestamp) -> Step<bool> {
 }
 
 /// The third node is down, and the others keep no entry for it unless they have a bad block.
-pub(super) fn lagging_donor(world: &mut World) -> Step {
+fn lagging_donor(world: &mut World) -> Step {
     let set_bad_blocks = |world: &World, has_bad_block| {
         world.machines[..2].iter().for_each(|it| it.directory.lock().has_bad_block = has_bad_block);
     };
@@ -141,7 +168,7 @@ pub(super) fn lagging_donor(world: &mut World) -> Step {
 }
 
 /// The third node loses its WAL, and takes the steps of `data_directory::rejoin`.
-pub(super) fn rejoin(world: &mut World) -> Step {
+fn rejoin(world: &mut World) -> Step {
     world.withhold(0, SNAPSHOTS)?;
     world.withhold(1, SNAPSHOTS)?;
     let (peer, old_id) = (world.machines[0].id(), world.machines[2].id());

@@ -7,9 +7,9 @@ use membership::Identity;
 use membership::member::identity::ClusterConfig;
 use membership::member::platform::Folder;
 use runtime::files::{Files, SimulatedFiles};
-use simulation_core::plan::MILLI;
 use uuid::Uuid;
 
+use crate::clock::MILLI;
 use crate::disk::SimulatedEngine;
 use crate::faults::Action;
 use crate::platform::{DataDirectory, JOURNAL};

@@ -5,7 +5,7 @@ use protocol::transaction::{Check, CommitRequest, ConflictClass, Delta, RowDelta
 use protocol::{Timestamp, TransactionId};
 use uuid::Uuid;
 
-use crate::work::{COUNTERS, Intents, NAMES, encode_key};
+use super::work::{COUNTERS, Intents, NAMES, encode_key};
 
 /// A part of a commit request that is left out as a deliberate bug, to test that the checkers
 /// notice.

@@ -1,4 +1,4 @@
-//! Passes what was recorded during a finished simulation to the checkers.
+//! Passes the history of the clients to the checkers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,9 +12,7 @@ use checkers::{Class, Counters, History, Level, Operation, Status, invariants};
 use protocol::Timestamp;
 use protocol::journal::JournalEntry;
 
-use crate::plan::Plan;
-use crate::work::{self, Intents, Kind, Step};
-use crate::world::{Marks, World};
+use super::work::{self, Intents, Kind, Step};
 
 /// The checker that found a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,11 +32,6 @@ pub enum Checker {
     Duty,
     /// Checks that no increment of a counter is lost or applied twice.
     Counts,
-    /// The check, inside the crossbar's merge, that no commit arrives at or below a closed
-    /// timestamp.
-    ClosedTimestamps,
-    Replicas,
-    Liveness,
 }
 
 /// A violation that a checker has found.
@@ -52,71 +45,6 @@ impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{:?}: {}", self.checker, self.what)
     }
-}
-
-/// What is recorded during one simulation for the checkers.
-#[derive(Debug)]
-pub(crate) struct Record {
-    start: Timestamp,
-    pub client_events: Vec<ClientEvent>,
-    pub observations: Vec<Observation>,
-    pub faults: Vec<Fault>,
-    pub finals_begun: bool,
-    pub finals_open: usize,
-    events: u32,
-}
-
-impl Record {
-    pub fn new(start: Timestamp) -> Record {
-        Record {
-            start,
-            client_events: Vec::new(),
-            observations: Vec::new(),
-            faults: Vec::new(),
-            finals_begun: false,
-            finals_open: 0,
-            events: 0,
-        }
-    }
-
-    pub fn event(&mut self) -> u32 {
-        self.events += 1;
-        self.events - 1
-    }
-
-    pub fn final_reads_done(&self) -> bool {
-        self.finals_begun && self.finals_open == 0
-    }
-}
-
-/// The result of simulating one seed.
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    pub seed: u64,
-    pub steps: u64,
-    pub digest: u64,
-    pub faults: Vec<Fault>,
-    pub marks: Marks,
-    /// Statistics on how much the simulated transactions exercised the isolation checker.
-    pub counters: Counters,
-}
-
-/// Runs one simulation with the parameters `plan` to its end, and checks the result.
-pub fn run(plan: Plan, trace: bool) -> Outcome {
-    let seed = plan.seed;
-    let mut world = World::new(plan, trace);
-    world.run();
-    let mut counters = Counters::default();
-    let mut faults = std::mem::take(&mut world.record.faults);
-    if let Some(what) = world.fault.take() {
-        let checker =
-            if what.starts_with('L') { Checker::Liveness } else { Checker::ClosedTimestamps };
-        faults.push(Fault { checker, what });
-    }
-    world.judge(&mut faults, &mut counters);
-    faults.sort_by_key(|fault| fault.checker);
-    let (steps, digest) = (world.steps(), world.digest());
-    Outcome { seed, steps, digest, faults, marks: world.marks, counters }
 }
 
 /// The client's record of one transaction.
@@ -358,37 +286,6 @@ impl Evidence<'_> {
     }
 }
 
-impl World {
-    fn judge(&mut self, faults: &mut Vec<Fault>, counters: &mut Counters) {
-        let evidence = Evidence {
-            start: self.record.start,
-            transactions: self
-                .transactions
-                .iter()
-                .map(crate::client::Transaction::record)
-                .collect(),
-            entries: self.journals.iter().flat_map(|journal| &journal.log).map(|e| &**e).collect(),
-            observations: &self.record.observations,
-            client_events: &self.record.client_events,
-            events: self.record.events,
-            strong: self.plan.strong(),
-        };
-        evidence.judge(faults, counters);
-        self.compare_replicas(faults);
-    }
-
-    fn compare_replicas(&self, faults: &mut Vec<Fault>) {
-        let Some(tau) = self.nodes.iter().map(|node| node.replica.watermark).min() else { return };
-        let first = self.nodes[0].replica.contents(tau);
-        for (number, node) in self.nodes.iter().enumerate().skip(1) {
-            if node.replica.contents(tau) != first {
-                let what = format!("the replicas of nodes 0 and {number} differ at {tau}");
-                faults.push(Fault { checker: Checker::Replicas, what });
-            }
-        }
-    }
-}
-
 /// Checks the workloads' invariants on the rows of one read: the account balances add up to the
 /// initial total, and at least one person of each pair is on duty.
 pub fn check_snapshot(observation: &Observation, faults: &mut Vec<Fault>) {
@@ -426,4 +323,39 @@ fn add_counters(sum: &mut Counters, one: &Counters) {
     sum.write_read += one.write_read;
     sum.read_write += one.read_write;
     sum.skews += one.skews;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reader_is_acknowledged_at_the_last_commit_in_its_snapshot() {
+        let reader = TransactionRecord {
+            client: 0,
+            kind: &Kind::ReadAll { age: 0 },
+            seen: &BTreeMap::new(),
+            intents: &Intents::default(),
+            reported: Reported::Committed { tau_commit: 15 },
+            status: Status::Committed,
+            invoked: 0,
+            completed: Some(1),
+        };
+        let evidence = Evidence {
+            start: Timestamp(10),
+            transactions: vec![reader],
+            entries: Vec::new(),
+            observations: &[],
+            client_events: &[
+                ClientEvent::Acknowledged { transaction: 0, tau_commit: 15 },
+                ClientEvent::Began { transaction: 1, tau_start: 12 },
+            ],
+            events: 2,
+            strong: true,
+        };
+        let mut commits = evidence.commits();
+        assert!(oracle::check_real_time(&evidence.events_at_commits(&commits)).is_empty());
+        commits[0].tau_commit = 14;
+        assert!(!oracle::check_real_time(&evidence.events_at_commits(&commits)).is_empty());
+    }
 }
