@@ -43,25 +43,16 @@ pub fn no_such_database() -> SqlError {
         .detail("It seems to have just been dropped or renamed.")
 }
 
-/// The hint for an error that reports an exceeded size limit of cluster version 1. Version 2 has
-/// higher limits.
-const FINALIZE_HINT: &str =
-    "Larger ones require cluster version 2: run \"quorate cluster finalize\".";
-
 /// The error for a transaction whose writes exceed `limit`. `is_configured` is true if the operator
-/// set the limit, and false for the fixed limit of cluster version 1.
+/// set the limit, and false for the fixed limit of a transaction that cannot spill.
 pub fn transaction_too_large(bytes: usize, limit: usize, is_configured: bool) -> SqlError {
     let mebibytes = limit >> 20;
-    SqlError::new(
+    let error = SqlError::new(
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
         format!("transaction size limit {mebibytes}mb exceeded"),
     )
-    .detail(format!("The transaction has written {} MB.", bytes.div_ceil(1 << 20)))
-    .hint(if is_configured {
-        "The limit is set by --max-transaction-size."
-    } else {
-        FINALIZE_HINT
-    })
+    .detail(format!("The transaction has written {} MB.", bytes.div_ceil(1 << 20)));
+    if is_configured { error.hint("The limit is set by --max-transaction-size.") } else { error }
 }
 
 pub fn system_writes_too_large(limit: usize) -> SqlError {
@@ -79,10 +70,6 @@ pub fn commit_exceeds_memory(bytes: u64, limit: u64, node: u32) -> SqlError {
         .hint("Raise --max-memory on that node, reduce its caches, or remove it if it is down for good.")
 }
 
-pub fn row_too_large_for_version() -> SqlError {
-    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "maximum row size exceeded").hint(FINALIZE_HINT)
-}
-
 pub fn transaction_too_old(limit: std::time::Duration) -> SqlError {
     SqlError::new(
         sqlstate::PROGRAM_LIMIT_EXCEEDED,
@@ -94,7 +81,6 @@ pub fn transaction_too_old(limit: std::time::Duration) -> SqlError {
 pub fn too_many_keys(limit: usize) -> SqlError {
     SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "transaction row limit exceeded")
         .detail(format!("A transaction may write at most {limit} rows and index entries."))
-        .hint(FINALIZE_HINT)
 }
 
 /// The error for a session that is terminated by an administrator or by a node shutdown.

@@ -49,8 +49,9 @@ mod transaction;
 mod wire;
 mod write_set;
 
-/// What the `check` crate needs to read tables and catalogs as a statement does.
+/// What the crates `check` and `migration` need to read and write as a statement does.
 pub mod inspection {
+    pub use crate::execution::ddl::job_record;
     pub use crate::execution::ddl::row_work::write_descriptors;
     pub use crate::execution::environment::StatementEnvironment;
     pub use crate::execution::expressions;

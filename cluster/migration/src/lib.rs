@@ -9,9 +9,11 @@
 //! a crash. It writes only forms that the previous release reads, so a rollback stays possible.
 //!
 //! [`directory`] is the local step that raises the cluster version, and [`guard`] keeps out the
-//! nodes that have not taken it.
+//! nodes that have not taken it. [`text_definitions`] and [`vector_indexes`] are jobs.
 
 pub mod directory;
 pub mod guard;
 pub mod notification_rows;
 pub mod storage_log;
+pub mod text_definitions;
+pub mod vector_indexes;

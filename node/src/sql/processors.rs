@@ -50,6 +50,8 @@ impl Processors {
     ) -> Result<Arc<Processors>, Exit> {
         query_processor::automatic_analyze::start(services);
         query_processor::jobs::start(services);
+        migration::text_definitions::start(services);
+        migration::vector_indexes::start(services);
         query_processor::logical::subscriber::start(services);
         let (kept_services, services) = (services.clone(), services.clone());
         let launcher = match options.qp_isolation {

@@ -51,8 +51,6 @@ fn snapshot_at(environment: &StatementEnvironment, tau: Timestamp) -> SqlResult<
         return Err(SqlError::new(sqlstate::FEATURE_NOT_SUPPORTED, message)
             .detail("A standby does not know the running transactions of the primary."));
     }
-    // Nodes of earlier releases publish no lower bound while they assign an id.
-    services.require_version(Feature::CurrentSnapshot, "pg_current_snapshot()")?;
     let xmax = Xid::first_at(tau.min(services.clock.now().earliest));
     let (Unfinished { xmax, mut running }, last_commit) = match services.has(Feature::IdLeases) {
         true => unfinished_ids(environment, tau, xmax)?,
@@ -102,7 +100,7 @@ fn unfinished_ids(
     Ok((all, last_commit))
 }
 
-/// The ids that sessions hold. Nodes of earlier releases report nothing else, and take no lease.
+/// The ids that sessions hold. Without [`Feature::IdLeases`], nodes report nothing else.
 fn held_ids(environment: &StatementEnvironment, xmax: Xid) -> SqlResult<Unfinished> {
     let replies = ask_cluster(environment, Request::Sessions(SessionFilter::All))?;
     if let Some(node) = replies.unreachable.first() {

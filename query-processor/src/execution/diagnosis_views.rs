@@ -11,8 +11,8 @@ use catalog::privileges::{
     has_database_privilege, has_privileges_of, has_schema_privilege, reads_all_statistics,
 };
 use catalog::{Catalog, Relation};
+use protocol::TransactionId;
 use protocol::key::FIRST_USER_TABLE;
-use protocol::{Feature, TransactionId};
 use types::{Datum, Oid, Row, SqlResult, sqlstate};
 
 use crate::errors::warning;
@@ -40,10 +40,6 @@ pub fn rows(
     let role = environment.role.oid();
     if let Some(rows) = environment.usage.view_rows((relation.oid, role)) {
         return Ok(Some(rows));
-    }
-    if environment.services.node.others_commit() && !environment.services.has(Feature::Diagnosis) {
-        let message = "the statistics of other nodes are missing until the upgrade is finalized";
-        environment.session.notice(warning(sqlstate::WARNING, message));
     }
     environment.services.shared.monitor.publish_usage(&environment.services);
     let sees_all = reads_all_statistics(&environment.catalog, role);

@@ -8,8 +8,8 @@
 //! values for the whole cluster, from its own block.
 
 use catalog::{Catalog, Relation};
+use protocol::TableId;
 use protocol::key::home_of;
-use protocol::{Feature, TableId};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflict_errors::changed_concurrently;
@@ -86,7 +86,7 @@ fn newest_definition(
 fn home_table(environment: &StatementEnvironment, definition: &Definition) -> Option<TableId> {
     let (owner, _) = definition.owned_by?;
     let table = environment.catalog.relation(owner)?.table_id;
-    (home_of(table).is_some() && environment.services.has(Feature::HomeSequences)).then_some(table)
+    home_of(table).is_some().then_some(table)
 }
 
 /// Draws a value that follows those of all earlier statements, and of the earlier holders of the

@@ -8,15 +8,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Relation, VectorLayout};
+use catalog::Relation;
 use executor::bulk::{EntryEncoder, PairSink};
 use executor::vector_lists::Lists;
 use executor::vector_lists::entries::Entry;
-use executor::vector_lists::generations::TRAINING_ROWS_MIN;
 use executor::vector_lists::growing::{self, BlockWriter, Summary};
 use executor::{Environment, RowCodec};
 use functions::vector_index::VectorClass;
-use protocol::Feature;
 use protocol::key::prefix;
 use protocol::threshold::Threshold;
 use protocol::transaction::Write;
@@ -29,9 +27,6 @@ use crate::execution::environment::StatementEnvironment;
 
 /// The capacity of the centroid cache.
 const MAXIMUM_CACHED_BYTES: Threshold = Threshold::new(256 << 20, 512..=4_096);
-/// The maximum number of lists of an `hnsw` index without quantized vectors. Up to this limit, the
-/// number of lists is the square root of the row count.
-const LISTS_MAX: u64 = 1_000;
 /// The default number of lists of an `ivfflat` index, as in pgvector.
 const DEFAULT_LISTS: usize = 100;
 /// The number of rows that centroids are computed from: for each list of `ivfflat`, and in all.
@@ -105,7 +100,7 @@ pub fn new_version() -> Bytes {
     Bytes::copy_from_slice(&rand::random::<[u8; 16]>())
 }
 
-pub fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
+fn class(relation: &Relation, position: usize) -> SqlResult<VectorClass> {
     relation.indexes[position]
         .vector_class()
         .ok_or_else(|| SqlError::new(sqlstate::INTERNAL_ERROR, "index is not a vector index"))
@@ -154,26 +149,18 @@ pub fn build_growing(
     Batches::new(&environment.services, relation, sorter)?.load(environment)
 }
 
-/// Trains the centroids that the writers of a new vector index use, and stores them. An `hnsw` index on
-/// too few rows is left untrained; a background job trains it once the table has grown.
+/// Trains the centroids that the writers of a new vector index use, and stores them.
 pub fn train(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,
     position: usize,
 ) -> SqlResult<()> {
-    let (mut lists, rows) = centres(environment, relation, position)?;
-    if rows < TRAINING_ROWS_MIN
-        && relation.indexes[position].method == "hnsw"
-        && !relation.is_temporary()
-        && environment.services.has(Feature::GrowingVectorIndexes)
-    {
-        lists = Lists::one(class(relation, position)?);
-    }
+    let (lists, _) = centres(environment, relation, position)?;
     store(environment, relation, position, lists)
 }
 
 /// Trains centroids on a sample of the indexed rows. Also returns the number of those rows.
-pub fn centres(
+fn centres(
     environment: &Arc<StatementEnvironment>,
     relation: &Arc<Relation>,
     position: usize,
@@ -197,11 +184,9 @@ pub fn centres(
     let rows = sample.seen();
     let count = if is_fixed {
         requested
-    } else if index.vector_layout() == Some(VectorLayout::Growing) {
+    } else {
         let lists = rows / growing::list_entries(rows, sample.points().dimensions());
         (lists as usize).min(sample.points().len() / SAMPLE_PER_LIST_MIN).max(1)
-    } else {
-        rows.isqrt().clamp(1, LISTS_MAX) as usize
     };
     let check = || environment.check_interrupts_now();
     Ok((Lists::train(class(relation, position)?.metric, sample, count, &check)?, rows))

@@ -4,7 +4,7 @@ use commit::outcome::{
     MAXIMUM_SKEW_NANOS, Status, Xid, abort_unless_decided, expire_periodically, now, records,
 };
 use protocol::transaction::{TransactionStatus, outcome_retention_nanos};
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
@@ -71,12 +71,7 @@ fn resolve(environment: &StatementEnvironment, xid: Xid) -> SqlResult<Status> {
         return Ok(status);
     }
     let now = now(&services.committer);
-    // Under cluster version 1, the status of another node's transaction cannot be determined. That
-    // node might assign random transaction ids, might not record outcomes, and might not list its
-    // sessions.
-    let is_tracked =
-        services.has(Feature::TransactionStatus) || xid.is_from(services.node.number());
-    if !is_tracked || xid < Xid::first_at(now.minus_nanos(outcome_retention_nanos())) {
+    if xid < Xid::first_at(now.minus_nanos(outcome_retention_nanos())) {
         return Ok(Status::Unknown);
     }
     if xid > Xid::first_at(now.plus_nanos(MAXIMUM_SKEW_NANOS)) {

@@ -26,7 +26,6 @@ mod attempts;
 pub mod automatic_analyze;
 mod backfill;
 pub mod bootstrap;
-mod catalog_migration;
 pub mod garbage;
 pub mod lost_ids;
 pub mod restored;
@@ -55,11 +54,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that makes no progress for this long is taken over.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts this node's background jobs: catalog migration, vector index maintenance, the upkeep of
-/// replication slots, and the worker for schema changes.
-/// They run until `services` is dropped.
+/// Starts this node's background jobs: vector index maintenance, the upkeep of replication slots,
+/// and the worker for schema changes. They run until `services` is dropped.
 pub fn start(services: &Arc<Services>) {
-    catalog_migration::start(services);
     vector_lists::start(services);
     slot_keeper::start(services);
     let weak: Weak<Services> = Arc::downgrade(services);

@@ -50,8 +50,7 @@ use crate::transaction::table_locks::Lease;
 const STEP_ROWS: Threshold = Threshold::new(2_000, 1..=16);
 const STEP_BYTES: Threshold = Threshold::new(2 << 20, 64..=4_096);
 /// How long a table rewrite blocks writers by setting `writers_wait_until` in the table's
-/// descriptor. The rewrite also holds a DDL lease, but the lease is not enough during an upgrade,
-/// because nodes of the first release honour only `writers_wait_until`.
+/// descriptor.
 const WAIT_MICROSECONDS: i64 = 600_000;
 /// To switch to the new table, a rewrite blocks writers for `WAIT_MICROSECONDS`. After this many
 /// failed attempts, each further attempt doubles that time, so that the rewrite also completes on

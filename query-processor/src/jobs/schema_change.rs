@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use catalog::{Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexState, Relation};
 use ddl::RowWork;
+use protocol::TableId;
 use protocol::key::prefix;
 use protocol::transaction::{ConflictClass, SchemaUse};
-use protocol::{Feature, TableId};
 use types::{Oid, SqlResult};
 
 use crate::execution::ddl::awaited_job::AwaitedJob;
@@ -38,7 +38,7 @@ pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlR
     if let Err(error) = attempts::check(&job) {
         return end(&system, job, State::failed(&error)).await;
     }
-    tracing::info!(job = job.object, "job attempt {} begins", job.attempts.max(1));
+    tracing::info!(job = job.object, "job attempt {} begins", job.attempts);
     let state_of = |found| match found {
         WorkResult::Done(()) => Some(State::Succeeded),
         WorkResult::Obsolete => Some(State::Cancelled),
@@ -64,8 +64,7 @@ pub async fn run(services: &Arc<Services>, worker: WorkerName, job: Job) -> SqlR
 async fn claim(services: &Arc<Services>, worker: WorkerName, seen: Job) -> SqlResult<Option<Job>> {
     let expected = services.statistics.of(services, seen.relation);
     let expected = expected.map(|known| known.statistics.rows);
-    let attempts =
-        if services.has(Feature::JobAttempts) { seen.attempts.saturating_add(1) } else { 0 };
+    let attempts = seen.attempts.saturating_add(1);
     services
         .committer
         .run_internal_transaction(|_| {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use catalog::BOOTSTRAP_DATABASE;
 use change_feed::record::Slot;
 use change_feed::sweep::Sweep;
-use protocol::Feature;
 use types::SqlResult;
 
 use crate::logical::slots::{lineage, update};
@@ -29,8 +28,7 @@ pub fn start(services: &Arc<Services>) {
 
 async fn round(services: &Services) -> SqlResult<()> {
     let Some(limits) = services.node.slot_limits() else { return Ok(()) };
-    let is_carried = services.has(Feature::SlotsOnStandbys);
-    if is_carried && services.node.is_standby() {
+    if services.node.is_standby() {
         // The slots are copies of the primary's.
         return Ok(());
     }

@@ -252,7 +252,7 @@ pub struct WireLock {
     pub database: Oid,
     pub key: AdvisoryKey,
     pub is_shared: bool,
-    /// The lock mode's name in `pg_locks`. Only nodes of earlier releases read this field.
+    /// The lock mode's name in `pg_locks`. It is not read, but the encoding is positional.
     pub mode_name: String,
     pub for_transaction: bool,
     pub quota: Quota,
@@ -408,7 +408,7 @@ pub enum Request {
     RoleUsage,
     /// Writes a line of the audit log. Response: `bool`, whether its action may proceed.
     Audit { line: audit::Line },
-    /// Reads the terms of the primaries, from cluster version 6. Response: `Result<Lineage, WireError>`.
+    /// Reads the terms of the primaries. Response: `Result<Lineage, WireError>`.
     Lineage,
     /// Finds which of `keys` have a version after `since`. Response: `Result<Vec<bool>,
     /// RemoteReadError>`.

@@ -244,10 +244,7 @@ impl Services {
     }
 
     /// Calls `work`, which must not wait, with the relations of all databases as of the watermark.
-    pub(crate) fn with_relations<T>(
-        &self,
-        work: impl FnOnce(&mut AllRelations) -> T,
-    ) -> SqlResult<T> {
+    pub fn with_relations<T>(&self, work: impl FnOnce(&mut AllRelations) -> T) -> SqlResult<T> {
         let mut relations = interruptible::lock(&self.catalogs.relations)?;
         relations.update(self)?;
         Ok(work(&mut relations))

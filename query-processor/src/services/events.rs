@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Every event has a key of its own and is written without a conflict check, so it conflicts with
-//! nothing. Events are written from cluster version 3 on.
+//! nothing.
 //!
 //! The events of one role and one kind form a *series*, as do all events of the cluster itself. Each
 //! series has its own limit, so a role cannot evict the events of another.

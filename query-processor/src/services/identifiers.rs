@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use commit::outcome::{self, Xid};
 use protocol::key::{FIRST_SPREAD_TABLE, FIRST_TEMPORARY_TABLE, renumbered};
 use protocol::{TableId, Timestamp};
-use types::{Oid, SqlResult, sqlstate};
+use types::{Oid, SqlError, SqlResult, sqlstate};
 use uuid::Uuid;
 
 pub use self::blocks::{Blocks as IdBlocks, reached_oids, skip_oids};
@@ -43,7 +43,7 @@ pub fn allocate_rows(services: &Services, table: TableId) -> SqlResult<TableId> 
     let number = next_number(services, Space::of_table(table))?;
     // A higher number would give the same id as a lower one.
     let id = renumbered(table, number).filter(|_| number < FIRST_SPREAD_TABLE);
-    id.ok_or_else(|| blocks::needs_finalization("out of table ids"))
+    id.ok_or_else(|| SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, "out of table ids"))
 }
 
 /// Allocates the OID of a stored catalog object.
@@ -142,7 +142,7 @@ pub struct LocalIds {
 
 impl IdAllocator for LocalIds {
     fn number(&self, services: &Services, space: Space) -> SqlResult<u32> {
-        blocks::next_old(services)?.map_or_else(|| blocks::next(services, space), Ok)
+        blocks::next(services, space)
     }
 
     fn xid(&self, services: &Arc<Services>) -> SqlResult<Xid> {

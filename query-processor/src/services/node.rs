@@ -187,8 +187,8 @@ pub struct TransactionLimits {
     pub written_bytes: usize,
     /// How much memory a transaction's writes and locks may use before they spill to disk.
     pub memory_bytes: usize,
-    /// Whether the transaction may spill its writes to disk. True for client transactions at
-    /// cluster version 2 or later. A transaction that cannot spill must fit in one journal entry.
+    /// Whether the transaction may spill its writes to disk. True for client transactions. A
+    /// transaction that cannot spill must fit in one journal entry.
     pub may_spill: bool,
     /// The maximum number of scanned key ranges that a SERIALIZABLE transaction records. Beyond
     /// this limit, the tables of those ranges count as read in full.

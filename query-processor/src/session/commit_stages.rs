@@ -307,8 +307,12 @@ async fn submit(
     if staged.is_none() {
         release_with_commit(services, transaction, request.id);
     }
-    let commit =
-        SessionCommit { session: Some(session.process_id()), request, scope, retries: true };
+    let commit = SessionCommit {
+        session: Some(session.process_id()),
+        request,
+        scope: Some(scope),
+        retries: true,
+    };
     let acknowledgement = services.commit_for(commit, additions, origin);
     Ok(match services.node.others_commit() {
         true => interruptible::commit(acknowledgement, || governor.check()).await,

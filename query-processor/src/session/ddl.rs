@@ -7,7 +7,7 @@ use catalog::{Catalog, Descriptor, DescriptorChange, OnCommit, Relation};
 use commit::export_markers;
 use ddl::{DdlEffects, RowWork};
 use planner::plan::StatementKind;
-use protocol::{Feature, TableId};
+use protocol::TableId;
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::ddl::conflicts;
@@ -95,9 +95,7 @@ pub async fn apply(
 }
 
 fn mark_truncations(transaction: &Transaction, effects: &DdlEffects) -> SqlResult<()> {
-    if effects.tag != TRUNCATED
-        || !transaction.first_cluster_version.has(Feature::TruncationMarkers)
-    {
+    if effects.tag != TRUNCATED {
         return Ok(());
     }
     for change in &effects.changes {

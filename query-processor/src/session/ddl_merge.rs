@@ -32,7 +32,7 @@ use commit::revalidation::{Invalid, depends_on_rows};
 use ddl::rebase::{Conflict, RowRules, is_additive, rebase, table_of};
 use protocol::run::RunWrite;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
-use protocol::{Feature, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 
 use crate::errors;
@@ -49,12 +49,8 @@ use crate::transaction::concurrency::rows_of;
 /// The most probes for one commit. Each further one means that another transaction has committed.
 const MAXIMUM_PROBES: usize = 50;
 
-/// The existing tables that the transaction has changed, by the keys of their descriptors. Empty if
-/// some node may not log the dependencies that a merge relies on.
-pub fn mergeable_tables(transaction: &Transaction, catalog: &Catalog) -> BTreeMap<Bytes, Oid> {
-    if !transaction.first_cluster_version.has(Feature::ConcurrentDdl) {
-        return BTreeMap::new();
-    }
+/// The existing tables that the transaction has changed, by the keys of their descriptors.
+pub fn mergeable_tables(catalog: &Catalog) -> BTreeMap<Bytes, Oid> {
     let key = |oid| catalog::databases::key_in(catalog.database, catalog::descriptor_key(oid));
     let tables = own_changes::all(catalog).filter_map(|(_, one)| table_of(one.before.as_deref()));
     tables.map(|table| (key(table.oid), table.oid)).collect()
@@ -87,10 +83,7 @@ impl Merge {
         request: &CommitRequest,
     ) -> Option<Box<Merge>> {
         let catalog = session.block.catalog().filter(|own| own_changes::exist(own))?;
-        let descriptors = mergeable_tables(transaction, catalog);
-        if !transaction.first_cluster_version.has(Feature::ConcurrentDdl) {
-            return None;
-        }
+        let descriptors = mergeable_tables(catalog);
         let (uses, mut request) = (request.schema.clone(), request.clone());
         transaction.tables.add_checks(catalog, &mut request);
         let (services, transaction) = (Arc::clone(&session.services), Arc::clone(transaction));
@@ -132,7 +125,7 @@ impl Merge {
             let checked = (probe.since, &probe.schema[..]);
             let scope =
                 revalidation_scope(&self.services, &session.cell, &self.transaction, checked)?;
-            let persistence = scope.map_or(Persistence::Retry, Persistence::Revalidate);
+            let persistence = Persistence::Revalidate(scope);
             let tau = match self.services.committer.probe(probe, persistence).await {
                 Probed::FreeUntil(tau) => tau,
                 Probed::Refused(next @ Refusal::Schema { .. }) => {

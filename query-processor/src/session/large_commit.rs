@@ -51,12 +51,7 @@ pub async fn check_not_reclaimed(
 ) -> Result<(), Refusal> {
     let Some(probe) = transaction.reclaim_probe(tau_start) else { return Ok(()) };
     transaction.note_probe(probe.id);
-    // `may_spill` implies a cluster version at which every node writes the lock log.
-    let persistence = match transaction.may_spill() {
-        true => Persistence::Revalidate(Scope::default()),
-        false => Persistence::Retry,
-    };
-    let probed = services.committer.probe(probe, persistence);
+    let probed = services.committer.probe(probe, Persistence::Revalidate(Scope::default()));
     probed.await.required().map(drop)
 }
 
@@ -108,19 +103,14 @@ pub async fn abort_staged(session: &mut Session, staged: StagedCommit, refusal: 
     }
 }
 
-/// Collects the data that is needed to check a request with this snapshot and these tables for conflicts by reading storage. That check
-/// is used if the request's snapshot is too old for the adjudicators. It requires every node to
-/// record the keys that its commits locked. Returns `None` if `may_spill` is false, because then
-/// some nodes may not record them.
+/// Collects what is needed to check a request with this snapshot and these tables for conflicts by
+/// reading storage. That check is used if the snapshot is too old for the adjudicators.
 pub fn revalidation_scope(
     services: &Services,
     cell: &SessionCell,
     transaction: &Transaction,
     (tau_start, schema): (Timestamp, &[SchemaUse]),
-) -> SqlResult<Option<Scope>> {
-    if !transaction.may_spill() {
-        return Ok(None);
-    }
+) -> SqlResult<Scope> {
     let mut tables = BTreeSet::<TableId>::new();
     if schema.iter().any(depends_on_rows) {
         let catalog = services.catalog_of(cell.database_oid(), tau_start)?;
@@ -130,11 +120,11 @@ pub fn revalidation_scope(
         tables.extend(transaction.tables.tables_read());
         tables.retain(|table| table.0 >= FIRST_USER_TABLE);
     }
-    Ok(Some(Scope {
+    Ok(Scope {
         is_locking: transaction.is_locking(),
         private: transaction.private_prefixes(),
         tables: tables.into_iter().collect(),
         gap_floors: transaction.gap_floors(),
         probes: transaction.probes(),
-    }))
+    })
 }

@@ -10,7 +10,7 @@ use commit::snapshots::Age;
 use locks::{Mode, Wait};
 use protocol::threshold::Threshold;
 use protocol::transaction::Refusal;
-use protocol::{Feature, Timestamp, TransactionId};
+use protocol::{Timestamp, TransactionId};
 use types::{Datum, Oid, SqlResult};
 
 use crate::errors;
@@ -197,7 +197,7 @@ fn merge_descriptors(session: &mut Session, transaction: &Transaction) -> SqlRes
     }
     follow_catalog(session, transaction)?;
     let catalog = session.current_catalog()?;
-    for (key, table) in mergeable_tables(transaction, &catalog) {
+    for (key, table) in mergeable_tables(&catalog) {
         catalog.check_writable(table, None)?;
         if let Some(merged) = stored_descriptor(&catalog, table) {
             transaction.update_written(&key, |value| *value = merged);
@@ -272,7 +272,7 @@ pub(super) fn release_with_commit(
     transaction: &Transaction,
     id: TransactionId,
 ) {
-    if services.node.others_commit() && services.has(Feature::ReleaseWithCommit) {
+    if services.node.others_commit() {
         transaction.locks.release_with_commit(id);
     }
 }

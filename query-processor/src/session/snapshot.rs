@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use commit::snapshots::Age;
-use protocol::Feature;
 use protocol::key::{DESCRIPTOR_TABLE, table_of};
 use types::{SqlError, SqlResult};
 
@@ -120,10 +119,6 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
         Concurrency::ReadCommitted if age != Age::Now => Concurrency::Locking,
         concurrency => concurrency,
     };
-    if concurrency != Concurrency::Optimistic {
-        services.require_version(Feature::LockingMode, "quorate.concurrency = locking")?;
-    }
-    let cluster_version = services.node.cluster_version();
     session.cell.trace.begin_transaction();
     let began = session.begin_snapshot_wait();
     let (last_commit, reads) = (session.block.last_commit(), session.client.uncertain_reads());
@@ -138,14 +133,10 @@ async fn start_transaction(session: &mut Session) -> SqlResult<()> {
             tau_start,
             block.is_explicit(),
             Arc::clone(&services.storage),
-            TransactionLimits {
-                may_spill: services.has(Feature::LargeTransactions),
-                ..services.config.limits
-            },
+            TransactionLimits { may_spill: true, ..services.config.limits },
         )
         .with_age(age)
         .with_uncertain_reads(reads)
-        .with_cluster_version(cluster_version)
         .with_concurrency(concurrency),
     );
     if matches!(age, Age::At(_)) {

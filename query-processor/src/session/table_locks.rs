@@ -302,7 +302,7 @@ fn validation(environment: &StatementEnvironment) -> Probe {
 
 /// Makes `probe` fail if a row that the transaction has read has changed.
 pub fn add_read_checks(transaction: &Transaction, probe: &mut Probe) {
-    // A scanned range counts as a read of its whole table, which every cluster version can check.
+    // A scanned range counts as a read of its whole table.
     let scanned = match transaction.recorded_reads() {
         Some((keys, range_starts)) => {
             let read = |key| Check { key, class: ConflictClass::Read };

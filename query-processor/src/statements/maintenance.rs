@@ -227,8 +227,8 @@ pub async fn cluster(session: &mut Session, cluster: &ast::Cluster) -> SqlResult
     Err(SqlError::new(code, message))
 }
 
-/// Runs a checkpoint on this node. A role without the privilege gets a warning instead of PostgreSQL's
-/// error, because earlier releases let its statement succeed.
+/// Runs a checkpoint on this node. A role without the privilege gets a warning instead of
+/// PostgreSQL's error.
 pub async fn checkpoint(session: &mut Session) -> SqlResult<UtilityResult> {
     let environment = statement_environment(session).await?;
     let (catalog, role) = (&environment.catalog, environment.role.oid());

@@ -28,7 +28,7 @@ pub struct Analyzed {
     pub statistics: Arc<Statistics>,
     pub times: Times,
     /// Identifies the ANALYZE that produced these statistics. Every ANALYZE gets a different stamp.
-    /// Its low half is the id of the storage that was analyzed, or random if an older release wrote it.
+    /// Its low half is the id of the storage that was analyzed, or else random.
     pub stamp: u64,
 }
 

@@ -6,11 +6,11 @@ use commit::overlay::Changes;
 use commit::request_at;
 use commit::staged::staging::{LargeTransaction, StagedCommit};
 use executor::environment::ReplacedRows;
+use protocol::TransactionId;
 use protocol::key::{DESCRIPTOR_TABLE, table_of};
 use protocol::storage::Direction;
 use protocol::threshold::Threshold;
 use protocol::transaction::{Check, CommitRequest, ConflictClass, Refusal, SchemaUse};
-use protocol::{Feature, TransactionId};
 use types::SqlResult;
 
 use crate::services::Services;
@@ -113,7 +113,6 @@ impl Transaction {
     fn mark_load(&self, inner: &Inner, request: &mut CommitRequest) {
         if let Some(since) = inner.fresh.loaded_since()
             && since < request.tau_start
-            && self.first_cluster_version.has(Feature::ExportMarkers)
         {
             let marker = commit::export_markers::loaded_since(since);
             if request.writes.system_writes().all(|write| marker.key != write.key) {
@@ -122,11 +121,10 @@ impl Transaction {
         }
     }
 
-    /// Index entries show the writers only if those maintain the index, and their nodes report entries.
+    /// Index entries show the writers only if those maintain the index.
     fn index_reads(&self, reads: &SerializableReads) -> IndexReads {
-        // An imported snapshot can be older than the cluster version.
-        let are_reported =
-            self.first_cluster_version.has(Feature::IndexRangeReads) && !self.is_past();
+        // An imported snapshot can be older than commits that did not report their entries.
+        let are_reported = !self.is_past();
         // The removal of an index is checked only from the last snapshot on.
         let has_passed_ddl = self.tau_start() > self.first_snapshot
             && self.storage.catalog_changed_at() > self.first_snapshot;
@@ -167,10 +165,8 @@ impl Transaction {
             }
         }
         self.mark_load(inner, &mut request);
-        if self.first_cluster_version.has(Feature::ExportMarkers) {
-            for table in rewritten {
-                request.writes.insert(&commit::export_markers::written(table));
-            }
+        for table in rewritten {
+            request.writes.insert(&commit::export_markers::written(table));
         }
         // Make the commit fail if a garbage collector has deleted the rows that this transaction
         // committed ahead. The collector deletes them if it wrongly concludes that the

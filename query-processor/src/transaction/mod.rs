@@ -53,7 +53,7 @@ use protocol::key::{PRIMARY_INDEX, is_temporary, prefix, table_of};
 use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::threshold::{self, Threshold};
 use protocol::transaction::{Check, ConflictClass, RowDelta, SchemaUse, Write};
-use protocol::{ClusterVersion, TableId, Timestamp, TransactionId};
+use protocol::{TableId, Timestamp, TransactionId};
 use types::{SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -73,7 +73,7 @@ use crate::transaction::state::TransactionState;
 use crate::transaction::table_locks::TableAccess;
 use crate::transaction::written_size::WrittenSize;
 use crate::write_set::buffered_write::BufferedWrite;
-use crate::write_set::{Step, Version, WriteSet, is_system_key};
+use crate::write_set::{Step, Version, WriteSet};
 
 /// The estimated memory overhead of a buffered write, in addition to its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 64;
@@ -83,10 +83,6 @@ pub const BULK_BYTES: Threshold = Threshold::new(8 << 20, 16..=1_024);
 
 /// A write set of this size spills while the node is short of memory.
 const EARLY_SPILL_BYTES: usize = 4 << 20;
-
-/// The size of the largest row that nodes of cluster version 1 can send to each other, including
-/// the row's 4-byte version stamp.
-const VERSION_1_ROW_BYTES: usize = (2 << 20) + 4;
 
 struct Inner {
     writes: WriteSet,
@@ -220,9 +216,6 @@ pub struct Transaction {
     /// The value of `tau_start` before the snapshot has moved.
     first_snapshot: Timestamp,
     pub state: Arc<TransactionState>,
-    /// The cluster version, read just before the transaction took its first snapshot. Every commit
-    /// after that snapshot comes from a node that supports at least this version.
-    pub(crate) first_cluster_version: ClusterVersion,
     pub(crate) lock_horizon: LockHorizon,
     pub(crate) tables: TableAccess,
     pub(crate) locks: HeldLocks,
@@ -256,7 +249,6 @@ impl Transaction {
             state,
             tau_start: AtomicU64::new(tau_start.0),
             first_snapshot: tau_start,
-            first_cluster_version: ClusterVersion::OLDEST,
             lock_horizon: LockHorizon::default(),
             tables: TableAccess::default(),
             locks: HeldLocks::default(),
@@ -302,11 +294,6 @@ impl Transaction {
         }
     }
 
-    pub(crate) fn with_cluster_version(mut self, version: ClusterVersion) -> Transaction {
-        self.first_cluster_version = version;
-        self
-    }
-
     pub(crate) fn with_age(mut self, age: Age) -> Transaction {
         self.age = age;
         self
@@ -326,13 +313,6 @@ impl Transaction {
     /// `now`.
     pub fn id(&self, now: Timestamp) -> TransactionId {
         *self.id.get_or_init(|| new_commit_id(now))
-    }
-
-    /// Whether the transaction may use the mechanisms for large and long transactions. It may then
-    /// spill its writes to temporary files and commit in stages. If its snapshot is too old for the
-    /// adjudicators, its conflicts may be checked by reading storage.
-    pub fn may_spill(&self) -> bool {
-        self.limits.may_spill
     }
 
     /// The snapshot timestamp. Under READ COMMITTED, where the snapshot advances, this is the most
@@ -407,16 +387,6 @@ impl Transaction {
         inner.frames.note_row_change();
         let (own, start) = (inner.frames.depth(), inner.frames.start());
         inner.written_since(&*self.storage, key, start, |depth| depth == own)
-    }
-
-    /// Refuses a row that is too large for cluster version 1.
-    pub fn check_row_for_version_1(write: &Write) -> SqlResult<()> {
-        match write.value.as_ref().is_some_and(|row| row.len() > VERSION_1_ROW_BYTES)
-            && !is_system_key(&write.key)
-        {
-            true => Err(errors::row_too_large_for_version()),
-            false => Ok(()),
-        }
     }
 
     /// Buffers a write of the running statement.

@@ -27,7 +27,7 @@ const MONITOR_ROLE: Oid = 3_373;
 /// A built-in function's name and argument types. Unlike its OID, they are the same in all releases.
 pub type Signature = (String, Vec<Oid>);
 
-/// The changed functions. Storing any needs cluster version 4.
+/// The changed functions.
 pub type Changes = BTreeMap<Signature, Change>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

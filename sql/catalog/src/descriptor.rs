@@ -116,9 +116,8 @@ pub struct Role {
     pub comment: Option<String>,
     /// The role's `ALTER DEFAULT PRIVILEGES` entries for all other databases, by database OID.
     pub default_privileges_elsewhere: Vec<(Oid, Vec<DefaultPrivileges>)>,
-    /// Whether administering this role requires the ADMIN option on it. False for roles that were
-    /// created by the first release, which did not record a role's creator: any role with
-    /// CREATEROLE may administer those roles.
+    /// Whether administering this role requires the ADMIN option on it. False for a role whose
+    /// creator is not recorded: any role with CREATEROLE may administer it.
     pub requires_admin_option: bool,
 }
 
@@ -413,7 +412,7 @@ pub struct IndexColumn {
     pub collation: Option<String>,
     pub operator_class: Option<String>,
     /// Set if the sort keys of the values are stored and compared in their place. Only this field
-    /// tells the order: an index from before cluster version 4 is in byte order under any collation.
+    /// tells the order: a key without it is in byte order under any collation.
     pub sort_key: Option<KeyFormat>,
 }
 
@@ -632,7 +631,8 @@ impl Routine {
 /// How a vector index stores its entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VectorLayout {
-    /// Entries hold only row keys. Indexes are built so before cluster version 4.
+    /// Entries hold only row keys. Writers maintain such an index, but queries do not use it. The
+    /// `migration` crate rebuilds it.
     KeysOnly,
     /// Entries hold quantized vectors, and the lists never change: `ivfflat`.
     Fixed,
@@ -647,6 +647,10 @@ impl Index {
 
     /// A vector index whose entries hold quantized vectors has this prefix in its `method`.
     pub const QUANTIZED: &str = "quantized ";
+
+    /// The name of an index that is built to replace the entries of a [`VectorLayout::KeysOnly`]
+    /// index is this prefix, followed by the OID of that index.
+    pub const REPLACEMENT: &str = "quorate_rebuild_";
 
     /// The `method` of a `hash` index that stores a digest in place of a long value.
     pub const HASH_OF_DIGESTS: &str = "hash of digests";
@@ -698,6 +702,19 @@ impl Index {
         }
     }
 
+    /// Gives a vector index that is about to be built a layout with quantized vectors.
+    pub fn quantize(&mut self) {
+        if self.vector_layout() == Some(VectorLayout::KeysOnly) {
+            self.method.insert_str(0, Index::QUANTIZED);
+        }
+    }
+
+    /// The OID of the index whose [replacement](Index::REPLACEMENT) this is.
+    pub fn replaced_oid(&self) -> Option<Oid> {
+        let digits = self.name.strip_prefix(Index::REPLACEMENT)?;
+        if self.method.starts_with(Index::QUANTIZED) { digits.parse().ok() } else { None }
+    }
+
     /// The operator class of a vector index.
     pub fn vector_class(&self) -> Option<functions::vector_index::VectorClass> {
         use functions::vector_index::VectorClass;
@@ -721,6 +738,11 @@ impl Index {
 }
 
 impl Relation {
+    /// Whether `index` has entries in the layout [`VectorLayout::KeysOnly`].
+    pub fn awaits_rebuild(&self, index: &Index) -> bool {
+        index.vector_layout() == Some(VectorLayout::KeysOnly) && !self.is_partitioned()
+    }
+
     /// Returns the relation without its annotations, which are the properties that DDL may change
     /// while other transactions use the relation. They are comments, statistics settings, storage
     /// parameters that have no effect, and the `validated` flags of constraints. Use the result

@@ -29,7 +29,7 @@ pub struct Partitioning {
 
 impl Partitioning {
     /// Marks a `char(n)` key of a new table to be hashed without its padding, as in PostgreSQL. A
-    /// table from before cluster version 4 has no mark, since its rows were placed with the padding.
+    /// table without the mark places its rows with the padding.
     pub fn ignore_padding(key: &mut IndexColumn) {
         key.descending = true;
     }

@@ -6,7 +6,6 @@ use functions::type_catalog::{is_polymorphic, is_polymorphic_compatible as is_co
 use functions::{
     Call, FunctionKind, FunctionRef, Resolution, TypeCatalog, TypeFacts, TypeKind, resolve_function,
 };
-use protocol::Feature;
 use syntax::ast::{CreateDefinition, ObjectName, OptionItem, TypeName};
 use types::{Oid, SqlResult, oid, sqlstate};
 
@@ -16,9 +15,6 @@ use crate::errors::{error, unsupported, without_position};
 use crate::option_values::{parse_boolean, parse_integer, parse_name, parse_text, parse_type};
 use crate::routine::{self, invalid};
 use crate::{DdlEnvironment, lookup, operator, privileges, routine_alter, type_names};
-
-/// `int8inc`, `int8inc_any`, `int8dec` and `int8dec_any`, which nodes of cluster version 3 lack.
-const COUNTING_FUNCTIONS: [Oid; 4] = [1219, 2804, 3546, 3547];
 
 /// The options, as written, for one of an aggregate's two implementations: the plain one (`SFUNC`,
 /// …) or the moving-aggregate one (`MSFUNC`, …).
@@ -313,11 +309,6 @@ fn resolve_support_function(
     }
     if let Some(routine) = scope.catalog().routine(definition.oid) {
         catalog::privileges::check_routine(scope.catalog(), scope.role(), routine)?;
-    }
-    if COUNTING_FUNCTIONS.contains(&definition.oid) {
-        scope
-            .environment()
-            .require_version(Feature::CountingAggregates, &format!("function {shown}"))?;
     }
     catalog::built_in_functions::check_execute(scope.catalog(), scope.role(), &definition)?;
     let is_polymorphic_result =

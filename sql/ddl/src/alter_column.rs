@@ -39,7 +39,7 @@ pub(crate) fn add_column(
     retype::require_not_member_of_itself(ddl.scope(), &table, new.column.type_oid)?;
     table.columns.push(new.column.clone());
     columns::complete_column(ddl.scope(), &mut table, &new)?;
-    crate::table::not_null::name_column_constraint(ddl.scope(), &mut table, definition);
+    crate::table::not_null::name_column_constraint(&mut table, definition);
     let position = table.columns.len() - 1;
     let (text, ty, not_null, number) = {
         let column = &table.columns[position];

@@ -2,7 +2,6 @@
 
 use catalog::pg_catalog::classes::index_attributes;
 use catalog::{Index, IndexKey, Relation};
-use protocol::Feature;
 use syntax::ast::{AlterColumnAction, AlterTableAction, ColumnSelector};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -51,8 +50,6 @@ pub(crate) fn alter_index(
             column,
             action: AlterColumnAction::SetStatistics(target),
         } => {
-            ddl.environment()
-                .require_version(Feature::ExpressionStatistics, "ALTER INDEX SET STATISTICS")?;
             let number = expression_column(&table, &index, column)?;
             let target = alter_column::check_statistics_target(ddl.effects_mut(), *target)?;
             table.index_statistics.retain(|known| (known.0, known.1) != (index.oid, number));

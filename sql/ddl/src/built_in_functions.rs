@@ -4,8 +4,7 @@ use catalog::built_in_functions::{Changes, grants, signature};
 use catalog::{BOOTSTRAP_ROLE, Catalog, Descriptor, PG_CATALOG};
 use functions::extensions::{is_usable, of_function};
 use functions::{FunctionDef, Volatility, tables};
-use protocol::Feature;
-use syntax::ast::{self, AlterFunction, FunctionOption, Grant, ObjectReference, SetVariable};
+use syntax::ast::{AlterFunction, FunctionOption, Grant, ObjectReference, SetVariable};
 use types::{Oid, SqlError, SqlResult, oid};
 
 use crate::context::{DdlContext, Scope};
@@ -62,19 +61,6 @@ pub(crate) fn grant_or_revoke(
 ) -> SqlResult<()> {
     if functions.is_empty() {
         return Ok(());
-    }
-    let subject = "privileges on built-in functions";
-    if let Err(error) = ddl.environment().require_version(Feature::BuiltInFunctionChanges, subject)
-    {
-        // A statement that leaves PUBLIC its privileges has always been accepted, and so has one on
-        // a whole schema that holds extensions.
-        let is_whole_schema = matches!(statement.target, ast::GrantTarget::AllInSchema(_));
-        let named =
-            functions.iter().filter(|one| !is_whole_schema || of_function(one.oid).is_none());
-        return named.take(if is_whole_schema { 1 } else { usize::MAX }).try_for_each(|function| {
-            grant::grant_fixed_function(ddl.effects_mut(), statement, grantees, &function.name)
-                .map_err(|_| error.clone())
-        });
     }
     update(ddl, |ddl, changes| {
         for function in functions {
@@ -160,8 +146,6 @@ fn set_volatility(ddl: &mut DdlContext<'_>, function: &FunctionDef, word: &str) 
             return Err(cannot_alter(function, detail));
         }
     };
-    ddl.environment()
-        .require_version(Feature::BuiltInFunctionChanges, "ALTER FUNCTION on built-in functions")?;
     update(ddl, |_, changes| {
         changes.entry(signature(function)).or_default().is_immutable = is_immutable;
         Ok(())

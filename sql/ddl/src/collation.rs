@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use catalog::collations::{Collation, undefined};
 use catalog::{Catalog, Descriptor, IndexColumn};
 use functions::{TypeCatalog, collations};
-use protocol::Feature;
 use syntax::ast::{CreateDefinition, ObjectName, ObjectReference, OptionItem};
 use types::{Oid, SqlResult, SqlType, oid, sqlstate};
 
@@ -85,7 +84,6 @@ pub(crate) fn create_collation(
     create: &CreateDefinition,
 ) -> SqlResult<()> {
     ddl.effects_mut().set_tag("CREATE COLLATION");
-    ddl.environment().require_version(Feature::Collations, "CREATE COLLATION")?;
     let (schema, name) =
         (lookup::creation_schema(ddl.scope(), &create.name)?, create.name.name().to_owned());
     let given = options_by_name(&create.options)?;
@@ -95,13 +93,8 @@ pub(crate) fn create_collation(
         Some(from) => copied_locale(ddl.scope(), from)?,
         None => (parse_locale(&given)?, !is_deterministic),
     };
-    if is_nondeterministic {
-        if libc.is_some() {
-            return Err(unsupported(
-                "nondeterministic collations not supported with this provider",
-            ));
-        }
-        ddl.environment().require_version(Feature::SortKeys, "a nondeterministic collation")?;
+    if is_nondeterministic && libc.is_some() {
+        return Err(unsupported("nondeterministic collations not supported with this provider"));
     }
     if create.if_not_exists && ddl.catalog().collation_by_name(schema, &name).is_some() {
         let message = format!("collation \"{name}\" already exists, skipping");

@@ -2,7 +2,6 @@
 
 use catalog::Database;
 use functions::collations;
-use protocol::Feature;
 use types::{SqlResult, sqlstate};
 
 use crate::DdlEnvironment;
@@ -58,14 +57,6 @@ impl LocaleOptions<'_> {
             }
         };
         database.locale = self.sort_locale(&database, template)?;
-        let names = [&database.collate, &database.ctype];
-        if database.is_icu || names.into_iter().flatten().any(|name| name != "C") {
-            environment
-                .require_version(Feature::SortKeys, "a database with a language's locale")?;
-        } else if environment.require_version(Feature::Collations, "a database locale").is_err() {
-            // Nodes of cluster version 1 cannot store the name, and treat both locales alike.
-            (database.collate, database.ctype) = (None, None);
-        }
         // The indexes and partitions that are copied from the template are in the template's order.
         if (&database.locale, database.is_icu) != (&template.locale, template.is_icu)
             && environment.catalog_of(template.oid)?.relations().any(|one| !one.is_virtual())

@@ -109,7 +109,6 @@ pub(crate) fn alter_default_privileges(
         return Err(error(INVALID_GRANT_OPERATION, "default privileges cannot be set for columns"));
     }
     let grantees = grant::resolve_grantees(ddl.scope(), grant)?;
-    grant::require_storable(ddl.scope(), grant)?;
     let wanted = grant::privilege_letters(&grant.privileges, word)?;
     let mut roles = Vec::new();
     for role in &alter.roles {

@@ -106,10 +106,6 @@ pub(crate) fn create_domain(ddl: &mut DdlContext<'_>, create: &CreateDomain) -> 
     };
     let collation =
         crate::collation::resolve_for_type(ddl.scope(), create.collation.as_ref(), base.oid)?;
-    if crate::collation::is_linguistic(ddl.catalog(), collation.as_deref()) {
-        let what = "a domain with an ICU collation";
-        ddl.environment().require_version(protocol::Feature::SortKeys, what)?;
-    }
     let collations = collation.map(|name| (String::new(), name)).into_iter().collect();
     let user_type =
         UserType { collations, ..user_type::new_type(ddl.scope(), &create.name, kind)? };

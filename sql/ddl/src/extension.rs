@@ -9,7 +9,6 @@ use catalog::pg_catalog::routines::{AVAILABLE_EXTENSIONS, UNTRUSTED_EXTENSIONS};
 use catalog::{Catalog, Descriptor, Extension, PUBLIC};
 use functions::extensions::{of_function, of_operator, of_type, required_by};
 use functions::tables;
-use protocol::Feature;
 use syntax::ast::CreateExtension;
 use types::builtin::TYPE_INFO;
 use types::{Oid, SqlError, SqlResult, sqlstate};
@@ -247,14 +246,6 @@ fn install(ddl: &mut DdlContext<'_>, create: &CreateExtension, parents: &[&str])
         Some(schema) => lookup::resolve_schema(ddl.catalog(), schema)?.oid,
         None => ddl.environment().search_path().first().copied().unwrap_or(PUBLIC),
     };
-    if functions::extensions::needs_creation(name) {
-        let feature = match functions::extensions::needs_version_3(name) {
-            _ if functions::extensions::needs_version_4(name) => Feature::SmallExtensions,
-            true => Feature::MoreExtensions,
-            false => Feature::CreatedExtensions,
-        };
-        ddl.environment().require_version(feature, &format!("extension \"{name}\""))?;
-    }
     if let Some(required) = required_by(name) {
         create_required(ddl, create, required, parents)?;
     }

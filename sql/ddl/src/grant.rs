@@ -45,17 +45,6 @@ fn exists_for(kind: &str, letter: char) -> bool {
     allowed_privileges(kind).contains(letter) || (kind, letter) == ("table", MAINTAIN)
 }
 
-/// Fails if the statement grants a privilege that the cluster cannot store yet.
-pub(crate) fn require_storable(scope: &Scope<'_>, grant: &Grant) -> SqlResult<()> {
-    let is_maintain = |privilege: &Privilege| privilege.name.as_deref() == Some("maintain");
-    match grant.is_grant && grant.privileges.iter().any(is_maintain) {
-        true => {
-            scope.environment().require_version(protocol::Feature::MaintainPrivilege, "MAINTAIN")
-        }
-        false => Ok(()),
-    }
-}
-
 /// The letters of the privileges that ALL grants on a kind of object.
 fn allowed_privileges(kind: &str) -> &'static str {
     match kind {
@@ -137,7 +126,6 @@ pub(crate) fn default_acl(kind: &str, oid: Oid, owner: Oid) -> Vec<catalog::Gran
 pub(crate) fn grant_or_revoke(ddl: &mut DdlContext<'_>, grant: &Grant) -> SqlResult<()> {
     ddl.effects_mut().set_tag(if grant.is_grant { "GRANT" } else { "REVOKE" });
     let grantees = resolve_grantees(ddl.scope(), grant)?;
-    require_storable(ddl.scope(), grant)?;
     if let Some(by) = &grant.granted_by
         && lookup::resolve_role(ddl.scope(), by)? != ddl.role()
     {
@@ -454,7 +442,7 @@ fn grant_routines(ddl: &mut DdlContext<'_>, grant: &Grant, grantees: &[Oid]) -> 
 }
 
 /// Like [`grant_built_in`], for a function whose privileges cannot be stored.
-pub(crate) fn grant_fixed_function(
+fn grant_fixed_function(
     effects: &mut EffectLog,
     grant: &Grant,
     grantees: &[Oid],

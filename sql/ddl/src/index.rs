@@ -51,9 +51,7 @@ pub(crate) fn create_index(ddl: &mut DdlContext<'_>, create: &CreateIndex) -> Sq
     }
     let mut index = define_index(ddl.scope(), &table, method, create)?;
     index_method::choose_structure(&mut index);
-    if method == "hash"
-        && ddl.environment().require_version(protocol::Feature::HashDigests, "").is_ok()
-    {
+    if method == "hash" {
         Index::HASH_OF_DIGESTS.clone_into(&mut index.method);
     }
     ddl.effects_mut().record_schema_change(table.oid, Rows::Affected);

@@ -4,7 +4,6 @@
 use catalog::pg_catalog::classes::class_input_type;
 use catalog::{Catalog, Index, IndexColumn, IndexKey, Relation};
 use functions::inverted::{InvertedClass, OperatorClass};
-use protocol::Feature;
 use syntax::ast::{CreateIndex, OptionItem};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -125,14 +124,11 @@ pub(crate) fn resolve_listed_class(
     type_oid: Oid,
     name: Option<&str>,
 ) -> SqlResult<String> {
-    // The built-in and `pg_trgm` operator classes of `gin` are available without CREATE EXTENSION,
-    // for compatibility with Quorate's first release.
-    let is_original = |class: &OperatorClass| {
-        class.method == "gin" && matches!(class.extension, None | Some("pg_trgm"))
-    };
     let is_available = |class: &&OperatorClass| {
+        // The `pg_trgm` operator classes of `gin` are available without CREATE EXTENSION.
+        let is_exempt = class.method == "gin" && class.extension == Some("pg_trgm");
         let is_created = |name| scope.catalog().extensions().any(|known| known.name == name);
-        is_original(class) || class.extension.is_none_or(is_created)
+        is_exempt || class.extension.is_none_or(is_created)
     };
     let base = functions::type_catalog::base_type(scope.catalog(), type_oid);
     // The classes for `text` accept the types that PostgreSQL coerces to it without a conversion.
@@ -151,19 +147,11 @@ pub(crate) fn resolve_listed_class(
             error(sqlstate::UNDEFINED_OBJECT, message)
         })?,
     };
-    let shown = format!("operator class \"{}\"", class.name);
     if !inputs.contains(&class.input) {
+        let shown = display::type_name(scope, type_oid);
         let message =
-            format!("{shown} does not accept data type {}", display::type_name(scope, type_oid));
+            format!("operator class \"{}\" does not accept data type {shown}", class.name);
         return Err(error(sqlstate::DATATYPE_MISMATCH, message));
-    }
-    if is_citext {
-        scope
-            .environment()
-            .require_version(Feature::TextClassesOnCitext, &format!("{shown} on citext"))?;
-    }
-    if !is_original(class) {
-        scope.environment().require_version(Feature::OperatorClasses, &shown)?;
     }
     Ok(class.name.clone())
 }

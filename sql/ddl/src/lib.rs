@@ -29,6 +29,7 @@ pub use stored::{
     Migration, StaleIndex, may_be_outdated, migrate, recorded_reindex_reason, stale_indexes,
     unmigrated,
 };
+pub use table_ids::allocate_placed_index_id;
 pub use vacuum::may_store_dropped_columns;
 
 /// How long an object can exist.
@@ -88,7 +89,7 @@ pub trait DdlEnvironment: CatalogView {
     /// region by its position in this list.
     fn home_regions(&self) -> Vec<String>;
 
-    /// Fails if the cluster version lacks `feature`, whose stored form older nodes would misread.
+    /// Fails if the cluster version lacks `feature`, whose stored form some node would misread.
     /// `subject` names, for the error message, what the user asked for.
     fn require_version(&self, feature: protocol::Feature, subject: &str) -> SqlResult<()>;
 

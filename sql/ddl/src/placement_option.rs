@@ -7,7 +7,6 @@
 //! table is rewritten, which can run online.
 
 use catalog::{Descriptor, DescriptorChange, Index, IndexKey, Relation};
-use protocol::Feature;
 use protocol::key_placement::{LeadingType, Placement};
 use syntax::ast::{AlterTableAction, OptionItem};
 use types::{Oid, SqlResult, oid, sqlstate};
@@ -142,7 +141,6 @@ pub(crate) fn place_changed_tables(ddl: &mut DdlContext<'_>) -> SqlResult<()> {
 
 fn place(ddl: &mut DdlContext<'_>, mut table: Relation) -> SqlResult<()> {
     limits::check();
-    ddl.environment().require_version(Feature::TablePlacement, "the placement parameter")?;
     for value in table.indexes.iter().filter_map(|index| value_in(&index.options)) {
         INDEX_VALUES.check(PARAMETER, &value)?;
     }

@@ -125,8 +125,6 @@ fn bind_condition(
 }
 
 /// Builds a policy's `Condition`, with lists of the columns and routines that the condition uses.
-/// The lists are stored for nodes of cluster version 1, which cannot read these dependencies from
-/// the stored expression tree.
 fn condition_of(
     catalog: &Catalog,
     relation: &Relation,

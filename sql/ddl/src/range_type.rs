@@ -4,7 +4,6 @@ use catalog::ranges::{COLLATION_PART, VERSION_PART};
 use catalog::{RangeParts, UserType, UserTypeKind};
 use functions::type_catalog::base_type;
 use functions::{TypeCatalog, TypeKind, Volatility, collations, tables};
-use protocol::Feature;
 use syntax::ast::{ObjectName, OptionItem, TypeName};
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -129,7 +128,6 @@ fn resolve_collation(scope: &Scope<'_>, name: Option<&ObjectName>, subtype: Oid)
 /// Checks that a range can hold its bounds as sort keys, from which the values must be restored.
 fn check_sort_keys(scope: &Scope<'_>, subtype: Oid, collation: Oid) -> SqlResult<()> {
     let catalog = scope.catalog();
-    scope.environment().require_version(Feature::SortKeys, "a range type in a language order")?;
     let refuse = |message: &str| unsupported(message).hint("Use the attribute COLLATION = \"C\".");
     if catalog.collation(collation).is_some_and(|own| own.is_nondeterministic) {
         return Err(refuse("nondeterministic collations are not supported for range types"));

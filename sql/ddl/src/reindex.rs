@@ -109,7 +109,7 @@ fn rebuild_indexes(ddl: &mut DdlContext<'_>, table: Oid, only: Option<Oid>) -> S
         crate::sort_keys::choose_formats(ddl.scope(), &table, &mut rebuilt)?;
         table.indexes[at] = rebuilt;
         table.indexes[at].number = table_ids::allocate_index_id(ddl, &mut table)?;
-        crate::vector_index::choose_layout(ddl.scope(), &mut table.indexes[at]);
+        table.indexes[at].quantize();
         ddl.effects_mut().schedule(RowWork::BuildIndex { table: table.oid, index: oid });
         ddl.effects_mut().schedule(RowWork::DropIndexRows { table: table.table_id, index: old });
         is_changed = true;

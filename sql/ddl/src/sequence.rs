@@ -2,7 +2,6 @@
 
 use catalog::pg_catalog::constraints::ORDER_LABEL;
 use catalog::{AttributeNumber, Catalog, Column, Relation, RelationKind, Sequence};
-use protocol::Feature;
 use syntax::ast::{
     AlterSequence, CreateSequence, ObjectName, ObjectType, SecurityLabel, SequenceOption,
 };
@@ -101,14 +100,6 @@ fn parse_options(
     Ok(parsed)
 }
 
-fn set_order(scope: &Scope<'_>, sequence: &mut Relation, is_ordered: bool) -> SqlResult<()> {
-    if is_ordered {
-        scope.environment().require_version(Feature::OrderedSequences, "an ordered sequence")?;
-    }
-    sequence.set_ordered(is_ordered);
-    Ok(())
-}
-
 /// A new sequence's descriptor, not yet in the catalog.
 fn build_sequence(
     scope: &Scope<'_>,
@@ -152,7 +143,7 @@ fn build_sequence(
         ..new_relation(oid, schema, name, owner, RelationKind::Sequence)
     };
     let default = scope.environment().evaluation().setting("quorate.default_sequence_order")?;
-    set_order(scope, &mut relation, parsed.order.unwrap_or(default.as_deref() == Some("on")))?;
+    relation.set_ordered(parsed.order.unwrap_or(default.as_deref() == Some("on")));
     Ok(relation)
 }
 
@@ -338,7 +329,7 @@ pub(crate) fn set_sequence_options(
     }
     relation.marks.unlogged = parsed.logged.map_or(relation.marks.unlogged, |logged| !logged);
     if let Some(order) = parsed.order {
-        set_order(ddl.scope(), &mut relation, order)?;
+        relation.set_ordered(order);
     }
     let Some(descriptor) = &mut relation.sequence else {
         return Ok(());

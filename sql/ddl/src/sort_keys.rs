@@ -6,7 +6,6 @@
 use catalog::{Column, Index, IndexColumn, IndexKey, Relation};
 use functions::collations::{self, KeyFormat};
 use planner::logical::column_type;
-use protocol::Feature;
 use types::{Collation, SqlResult, SqlType, sqlstate};
 
 use crate::context::Scope;
@@ -78,11 +77,7 @@ fn choose_format(
         (Some(format), None) if !format.is_deterministic => !index.is_inverted(),
         // An index in byte order serves equality under every deterministic collation. The row key
         // stays in that order if its value could not be restored from a sort key.
-        (Some(format), None) => {
-            index.method == "btree"
-                && (format.has_string() || !index.primary)
-                && scope.environment().require_version(Feature::SortKeys, "this index").is_ok()
-        }
+        (Some(format), None) => index.method == "btree" && (format.has_string() || !index.primary),
     };
     column.sort_key = format.filter(|_| is_stored);
     Ok(())

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use catalog::bound::{Owner, Usage};
 use catalog::statistics::ExtendedStatistics;
 use catalog::{AttributeNumber, Catalog, Descriptor, Relation, RelationKind};
-use protocol::Feature;
 use syntax::ast::{AlterStatistics, CreateStatistics, DropObjects, Expr, FromItem, ObjectName};
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -220,9 +219,6 @@ fn bind_expressions(
     let mut texts = Vec::new();
     for expr in create.expressions.iter().filter(|expr| plain_column(expr).is_none()) {
         limits::check();
-        scope
-            .environment()
-            .require_version(Feature::ExpressionStatistics, "CREATE STATISTICS on an expression")?;
         let text = stored::bind(scope, Owner::Relation(table), Usage::IndexKey, expr)?.0;
         if texts.contains(&text) {
             let message = "duplicate expression in statistics definition";

@@ -6,7 +6,6 @@ mod options;
 use catalog::privileges::has_privileges_of;
 use catalog::subscriptions::Subscription;
 use catalog::{Descriptor, DescriptorChange};
-use protocol::Feature;
 use syntax::ast::{
     AlterSubscription, CreateSubscription, DropObjects, ObjectReference, ObjectType, Statement,
     SubscriptionAction,
@@ -87,7 +86,6 @@ pub(crate) fn try_statement(
 }
 
 fn create(ddl: &mut DdlContext<'_>, create: &CreateSubscription) -> SqlResult<()> {
-    ddl.environment().require_version(Feature::LogicalReplication, "CREATE SUBSCRIPTION")?;
     let options = Options::of_create(&create.options)?;
     if !has_privileges_of(ddl.catalog(), ddl.role(), CREATE_SUBSCRIPTION) {
         let detail = "Only roles with privileges of the \"pg_create_subscription\" role may create \

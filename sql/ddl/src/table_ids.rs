@@ -1,9 +1,9 @@
 //! Allocates the table ids and index ids under which rows are stored.
 
 use catalog::Relation;
-use protocol::key::{FIRST_SPREAD_TABLE, homed_table};
+use protocol::TableId;
+use protocol::key::{FIRST_SPREAD_TABLE, homed_table, spread_table};
 use protocol::key_placement::{FIRST_PLACED_INDEX, LeadingType};
-use protocol::{Feature, TableId};
 use types::{SqlResult, sqlstate};
 
 use crate::DdlEnvironment;
@@ -33,8 +33,8 @@ pub(crate) fn allocate_index_id(ddl: &mut DdlContext<'_>, table: &mut Relation) 
     Ok(id)
 }
 
-/// As [`allocate_index_id`], for an index that may be placed by its leading column.
-pub(crate) fn allocate_placed_index_id(
+/// Allocates the id of a new index that may be placed by its leading column.
+pub fn allocate_placed_index_id(
     environment: &dyn DdlEnvironment,
     table: &mut Relation,
     leading: Option<LeadingType>,
@@ -64,16 +64,9 @@ pub(crate) fn allocate_table_id(
         return environment.allocate_temporary_table();
     }
     environment.allocate_table_id(match home {
-        None => id_without_home_region(environment, 0),
+        None => spread_table(0),
         Some(home) => homed_table(home, 0).expect("the cluster has at most 64 home regions"),
     })
-}
-
-fn id_without_home_region(environment: &dyn DdlEnvironment, number: u32) -> TableId {
-    match environment.require_version(Feature::WholeKeyPlacement, "whole-key placement") {
-        Ok(()) => protocol::key::spread_table(number),
-        Err(_) => TableId(number),
-    }
 }
 
 /// Returns the position of the table's `home_region` parameter in the cluster's list of regions, or
@@ -109,8 +102,8 @@ pub(crate) fn assign_table_id(
     relation: &mut Relation,
 ) -> SqlResult<()> {
     let is_apart = relation.is_temporary() || home_region(relation).is_some();
-    let derived = (!is_apart && relation.oid < FIRST_SPREAD_TABLE)
-        .then(|| id_without_home_region(environment, relation.oid));
+    let derived =
+        (!is_apart && relation.oid < FIRST_SPREAD_TABLE).then(|| spread_table(relation.oid));
     relation.table_id = match derived {
         Some(table) if !environment.has_old_rows(table)? => table,
         _ => allocate_table_id(environment, relation)?,

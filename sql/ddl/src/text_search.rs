@@ -5,7 +5,6 @@ use std::sync::Arc;
 use catalog::pg_catalog::text_search::{self, Class, Definition, TextSearchObject};
 use catalog::{Catalog, Descriptor};
 use functions::bodies::text_search::{Dictionary, Mappings, TOKEN_TYPES};
-use protocol::Feature;
 use syntax::ast::{
     AlterTextSearch, CreateDefinition, DropObjects, MappingChange, ObjectName, ObjectReference,
     ObjectType, OptionItem, OptionValue, Statement,
@@ -182,8 +181,6 @@ fn create_text_search(
     create: &CreateDefinition,
 ) -> SqlResult<()> {
     ddl.effects_mut().set_tag(&format!("CREATE {}", class.word().to_uppercase()));
-    ddl.environment()
-        .require_version(Feature::TextSearchObjects, &format!("a {}", class.word()))?;
     let schema = lookup::creation_schema(ddl.scope(), &create.name)?;
     if schema == catalog::TEMPORARY_SCHEMA {
         return Err(unsupported("text search objects cannot be temporary"));

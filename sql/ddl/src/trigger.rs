@@ -4,7 +4,6 @@ use catalog::triggers::{
     BEFORE, DEFERRED, DELETE, INSERT, INSTEAD, ROW, TRUNCATE, Trigger, UPDATE,
 };
 use catalog::{Relation, RelationKind};
-use protocol::Feature;
 use syntax::ast::{
     CreateTrigger, DropObjects, Expr, FiringMode, ObjectReference, RenameObject, TriggerEvent,
     TriggerSelector, TriggerTiming,
@@ -361,10 +360,6 @@ fn resolve_function(scope: &Scope<'_>, create: &CreateTrigger) -> SqlResult<Oid>
     }
     if let Some(routine) = scope.catalog().routine(function.oid) {
         catalog::privileges::check_routine(scope.catalog(), scope.role(), routine)?;
-    } else {
-        scope
-            .environment()
-            .require_version(Feature::BuiltInTriggers, "a built-in trigger function")?;
     }
     Ok(function.oid)
 }
@@ -471,19 +466,15 @@ fn rename_trigger_tree(
     Ok(())
 }
 
-/// Enables or disables the foreign keys of one table. A request to disable them has no effect unless
-/// the current role is a superuser and the cluster version is at least 2. PostgreSQL also requires a
-/// superuser to disable foreign keys, because it enforces them with internal triggers.
+/// Enables or disables the foreign keys of one table. A request to disable them has no effect
+/// unless the current role is a superuser. PostgreSQL also requires one, because it enforces
+/// foreign keys with internal triggers.
 pub(crate) fn set_foreign_keys_disabled(
     ddl: &mut DdlContext<'_>,
     table: Oid,
     disabled: bool,
 ) -> SqlResult<()> {
-    let is_supported = ddl
-        .environment()
-        .require_version(Feature::DisabledForeignKeys, "DISABLE TRIGGER ALL")
-        .is_ok();
-    if disabled && !(privileges::is_superuser(ddl.scope()) && is_supported) {
+    if disabled && !privileges::is_superuser(ddl.scope()) {
         return Ok(());
     }
     ddl.effects_mut().record_schema_change(table, Rows::Unaffected);

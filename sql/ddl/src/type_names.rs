@@ -16,8 +16,6 @@ pub(crate) fn resolve_type(scope: &Scope<'_>, name: &mut TypeName) -> SqlResult<
     let (catalog, path) = (scope.catalog(), &scope.search_path());
     privileges::check_schema_usage(scope, written_schema(name))?;
     let ty = TypeScope { catalog, path, is_stored: scope.is_in_stored_text() }.resolve(name)?;
-    crate::vector_index::require_type_version(scope, ty.oid)?;
-    crate::stored::system_objects::require_object(scope.environment(), ty.oid)?;
     if name.percent_type {
         return Ok(ty);
     }
@@ -70,8 +68,6 @@ pub(crate) fn require_usage(scope: &Scope<'_>, ty: Oid) -> SqlResult<()> {
 }
 
 pub(crate) fn require_storable(scope: &Scope<'_>, ty: Oid, column: &str) -> SqlResult<()> {
-    crate::vector_index::require_type_version(scope, ty)?;
-    crate::stored::system_objects::require_object(scope.environment(), ty)?;
     let facts = scope.catalog().facts(ty);
     if facts.is_some_and(|facts| facts.kind == TypeKind::Pseudo) {
         return Err(error(

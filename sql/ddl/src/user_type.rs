@@ -1,7 +1,6 @@
 //! CREATE and ALTER TYPE for enums and composite types, and code shared by all user-defined types.
 
 use catalog::{UserType, UserTypeKind};
-use protocol::Feature;
 use syntax::ast::{AlterEnum, AlterEnumAction, CreateType, ObjectName, TypeDefinition};
 use types::{Oid, SqlResult, sqlstate};
 
@@ -188,8 +187,6 @@ pub(crate) fn comment_type_part(
             return Err(error(sqlstate::UNDEFINED_OBJECT, message));
         }
     }
-    ddl.environment()
-        .require_version(Feature::TypePartComments, "a comment on a part of a type")?;
     user_type.part_comments.retain(|(known, _)| known != part);
     user_type.part_comments.extend(text.map(|text| (part.to_owned(), text)));
     ddl.put_type(user_type);

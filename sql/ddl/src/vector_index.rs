@@ -1,9 +1,8 @@
 //! Approximate indexes on vectors, with the options, classes and errors of pgvector.
 
-use catalog::{Index, IndexKey, Relation, VectorLayout};
+use catalog::{IndexKey, Relation};
 use functions::type_catalog::base_type;
 use functions::vector_index::VectorClass;
-use protocol::Feature;
 use syntax::ast::CreateIndex;
 use types::{Oid, SqlResult, oid, sqlstate};
 
@@ -113,10 +112,6 @@ pub(crate) fn resolve_operator_class(
             format!("column cannot have more than {maximum} dimensions for {method} index"),
         ));
     }
-    if base != oid::VECTOR || matches!(key, IndexKey::Expression { .. }) {
-        let subject = "a vector index on an expression, or on a type other than vector,";
-        scope.environment().require_version(Feature::QuantizedVectorIndexes, subject)?;
-    }
     Ok(name.to_owned())
 }
 
@@ -140,22 +135,4 @@ pub(crate) fn check_classes(scope: &Scope<'_>, table: &Relation) -> SqlResult<()
         }
     }
     Ok(())
-}
-
-/// Gives a vector index that is about to be built the newest layout that all nodes know.
-pub(crate) fn choose_layout(scope: &Scope<'_>, index: &mut Index) {
-    if index.vector_layout() == Some(VectorLayout::KeysOnly)
-        && scope.environment().require_version(Feature::QuantizedVectorIndexes, "").is_ok()
-    {
-        index.method.insert_str(0, Index::QUANTIZED);
-    }
-}
-
-/// Fails if a definition uses `halfvec` or `sparsevec` before all nodes know them.
-pub(crate) fn require_type_version(scope: &Scope<'_>, ty: Oid) -> SqlResult<()> {
-    if !(oid::HALFVEC..=oid::SPARSEVEC_ARRAY).contains(&ty) {
-        return Ok(());
-    }
-    let subject = format!("type {}", display::type_name(scope, ty));
-    scope.environment().require_version(Feature::MoreVectorTypes, &subject)
 }

@@ -104,9 +104,6 @@ pub trait Environment: EvalContext {
     /// The loader for the rows that a read begun now returns.
     fn large_values(&self, latest: bool) -> LargeValues;
 
-    /// Whether every node can read large values that are stored apart.
-    fn stores_large_values_apart(&self) -> bool;
-
     fn get(&self, key: &[u8]) -> SqlResult<Option<Bytes>> {
         get_loaded(self, key, false)
     }

@@ -10,7 +10,7 @@
 //! Each value that is read costs one more look-up. On divided rows each batch costs one more round
 //! trip, and holders cannot test such values. For `ORDER BY` with `LIMIT` on columns of one table,
 //! each batch loads only the values of its best rows. Columns of plain unique keys stay in the row.
-//! A row of an earlier release is converted by its next update or by a table rewrite.
+//! A stored row may hold a large value itself, until its next update or a table rewrite.
 
 mod cursor;
 pub mod used_columns;

@@ -11,16 +11,14 @@
 //! conflict. This is the inverted file of Sivic and Zisserman (2003), which pgvector calls `ivfflat`.
 //!
 //! An index without such centroids has all these entries in list 0, the *pending* list. For `hnsw`, a
-//! background job moves them into lists of its own: see [`growing`], and [`generations`] for an index
-//! that was built before cluster version 4.
+//! background job moves them into lists of its own: see [`growing`].
 
 pub mod entries;
-pub mod generations;
 pub mod growing;
 
 use bytes::Bytes;
 use functions::vector_index::VectorClass;
-use protocol::key::prefix_end;
+use protocol::key::{PREFIX_BYTES, prefix_end};
 use protocol::storage::{Direction, ScanCursor};
 use types::{SqlError, SqlResult, sqlstate};
 use vectors::kmeans::Sample;
@@ -200,9 +198,9 @@ pub fn list_range(index: &[u8], list: u32) -> (Bytes, Bytes) {
     range_of(list_prefix(index, list))
 }
 
-/// The key range of the entries of all lists.
-pub fn entry_range(index: &[u8]) -> (Bytes, Bytes) {
-    range_of([index, &[ENTRY]].concat().into())
+/// Whether this key of a vector index is neither a centroid nor an entry that writers store.
+pub fn is_background_key(key: &[u8]) -> bool {
+    key.get(PREFIX_BYTES).is_some_and(|kind| *kind > ENTRY)
 }
 
 /// A request to read all of a key range.

@@ -33,7 +33,8 @@ pub fn select(
     mut kept: Vec<usize>,
 ) -> Option<usize> {
     select_as_postgres(types, given, candidates, kept.clone()).or_else(|| {
-        // Programs for release 0.3.0, which lacks these types, pass untyped arguments as `vector`.
+        // Untyped arguments prefer `vector` to these types, where PostgreSQL reports an ambiguity.
+        // Stored function bodies are text, so they can depend on this and cannot be converted.
         let rivals = [oid::HALFVEC, oid::SPARSEVEC, oid::CUBE];
         kept.retain(|&index| !candidates[index].iter().any(|ty| rivals.contains(ty)));
         select_as_postgres(types, given, candidates, kept)

@@ -26,27 +26,27 @@ pub const UNACCENT: &str = "unaccent";
 /// Whether the extension's objects exist only after CREATE EXTENSION. The objects of other
 /// extensions are always usable.
 pub fn needs_creation(extension: &str) -> bool {
-    matches!(extension, FUZZY | HSTORE | LTREE | TUPLES | UNACCENT)
-        || needs_version_3(extension)
-        || needs_version_4(extension)
-}
-
-/// Whether nodes know the extension only from cluster version 4.
-pub fn needs_version_4(extension: &str) -> bool {
-    matches!(extension, BLOOM | CUBE | EARTHDISTANCE | LO | SYSTEM_ROWS)
+    matches!(
+        extension,
+        BLOOM
+            | CUBE
+            | EARTHDISTANCE
+            | FUZZY
+            | HSTORE
+            | INTARRAY
+            | LO
+            | LTREE
+            | MODDATETIME
+            | SYSTEM_ROWS
+            | TABLEFUNC
+            | TUPLES
+            | UNACCENT
+    )
 }
 
 /// The extension that must be created before this one.
 pub fn required_by(extension: &str) -> Option<&'static str> {
     (extension == EARTHDISTANCE).then_some(CUBE)
-}
-
-/// Whether the function is one of PostgreSQL 17 or 18, or of `point`. Nodes know these from cluster
-/// version 4.
-pub fn is_newer(function: &crate::FunctionDef) -> bool {
-    let has_point = function.result == oid::POINT || function.arguments.contains(&oid::POINT);
-    matches!(function.oid, 15_710..=15_819 | 15_910..=15_959)
-        || has_point && function.oid < oid::FIRST_USER_OID
 }
 
 /// Whether the built-in functions of this name are in the schema `sys`.
@@ -69,25 +69,9 @@ pub fn is_in_sys(name: &str) -> bool {
     )
 }
 
-/// Whether the function is that of an operator of `citext_pattern_ops`, which nodes know from cluster version 5.
-pub fn is_citext_pattern(function: Oid) -> bool {
-    matches!(function, 9_910..=9_913)
-}
-
-/// Whether the function is a system function that nodes know from cluster version 5:
-/// `pg_extension_config_dump`, `pg_ls_waldir` or one of Aurora DSQL's.
-pub fn needs_version_5(function: Oid) -> bool {
-    matches!(function, 3_086 | 3_354 | 9_030..=9_032)
-}
-
 /// Whether the function is one that replays lost commits, which nodes know from cluster version 7.
 pub fn replays_lost_commits(function: Oid) -> bool {
     matches!(function, 9_040..=9_047)
-}
-
-/// Whether nodes know the extension only from cluster version 3.
-pub fn needs_version_3(extension: &str) -> bool {
-    matches!(extension, INTARRAY | MODDATETIME | TABLEFUNC)
 }
 
 /// Whether name resolution may use an object of this extension. `None` means a core object, which

@@ -356,11 +356,11 @@ pub enum Probes {
 impl Probes {
     /// How many of `count` lists are read in any case.
     pub fn least(self, count: usize) -> usize {
-        let wanted = match self {
-            Probes::Lists(wanted) => wanted as usize,
-            Probes::Factor(factor) => ((count as f64).sqrt() * factor).ceil() as usize,
-        };
-        wanted.clamp(1, count.max(1))
+        match self {
+            Probes::Lists(wanted) => (wanted as usize).clamp(1, count.max(1)),
+            // The pending list and the nearest one come first.
+            Probes::Factor(_) => 2 + self.patience(count),
+        }
     }
 
     /// After how many consecutive lists without a wanted row a search stops, if it adapts to the data.

@@ -146,7 +146,8 @@ impl Interpreter {
             opened
         };
         let all = self.variables.len();
-        // Releases up to 0.3.0 let the query name later variables, and such a query keeps working.
+        // Unlike in PostgreSQL, a name that resolves to nothing else may be a later variable.
+        // Stored function bodies are text, so they can depend on this and cannot be converted.
         let name = open_among(self, index + 1).or_else(|failure| match failure.sqlstate() {
             sqlstate::UNDEFINED_COLUMN | sqlstate::UNDEFINED_TABLE
                 if all > index + 1

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub use self::deployment::{ARCHIVE, ARCHIVE_KEY, Deployment, ROTATED_KEYS};
-pub use self::script::{Sessions, assert_answers, transcript};
+pub use self::script::{ARE_REBUILT, Sessions, assert_answers, transcript};
 use crate::connect::{connect, rows};
 use crate::server::{Options, Server};
 

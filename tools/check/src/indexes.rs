@@ -15,10 +15,8 @@ use executor::evaluate::Scope;
 use executor::modify::writer::index_values;
 use executor::rows::{IndexEntry, split_entry};
 use executor::vector_lists::entries::Entry;
-use executor::vector_lists::generations::{Generation, State, is_background_key, state_key};
 use executor::vector_lists::growing::{Location, location_key, removal_key};
-use executor::vector_lists::list_prefix;
-use parking_lot::Mutex;
+use executor::vector_lists::{is_background_key, list_prefix};
 use protocol::key::{PREFIX_BYTES, prefix};
 use protocol::storage::StoredRow;
 use types::{Datum, SqlResult};
@@ -40,10 +38,6 @@ pub struct IndexCheck {
     /// and the stored entries match.
     sums: Vec<u64>,
     is_vector: bool,
-    /// For a vector index, a cache of its sets of centroids (*generations*). The `State` is the
-    /// index's state when the cache was filled. If the index's current state differs, the cache is
-    /// out of date.
-    generations: Mutex<(Option<State>, Vec<Generation>)>,
 }
 
 /// How a stored entry relates to the row that it points to, with a description of that row.
@@ -74,7 +68,6 @@ impl IndexCheck {
             hasher: RandomState::new(),
             sums: vec![0; BUCKETS],
             is_vector: index.is_vector(),
-            generations: Mutex::default(),
         }
     }
 
@@ -228,42 +221,13 @@ impl IndexCheck {
         let lists = |position| table.environment.vector_lists(table.codec, position);
         let mut entries = table.codec.index_entries(self.position, &values, row, key, &lists)?;
         entries.dedup();
-        let was_moved = match (table.codec.index(self.position)?.vector, &entries[..], &values[..])
+        if let Some((_, VectorLayout::Growing)) = table.codec.index(self.position)?.vector
+            && let [entry] = &entries[..]
+            && is_in_block(table, entry)?
         {
-            (Some((_, VectorLayout::Growing)), [entry], _) => is_in_block(table, entry)?,
-            (Some((_, VectorLayout::KeysOnly)), [entry], [Datum::Vector(vector)]) => {
-                self.was_moved(table, entry, vector)?
-            }
-            _ => false,
-        };
-        if was_moved {
             entries.clear();
         }
         Ok(entries)
-    }
-
-    /// Whether the background job has moved a vector index entry to the list of its nearest
-    /// centroid. Writers add entries to a *pending* list, from which the job later moves them. An
-    /// index can have several sets of centroids (*generations*), and all of them are searched.
-    fn was_moved(&self, table: &Table<'_>, entry: &IndexEntry, vector: &[f32]) -> SqlResult<bool> {
-        let (environment, index) = (table.environment, &entry.key[..PREFIX_BYTES]);
-        let Some((class, _)) = table.codec.index(self.position)?.vector else { return Ok(false) };
-        let Some(state) = environment.get(&state_key(index))? else { return Ok(false) };
-        if environment.get(&entry.key)?.is_some() {
-            return Ok(false);
-        }
-        let (state, (known, generations)) = (State::decode(&state)?, &mut *self.generations.lock());
-        if *known != Some(state) {
-            *generations = state.generations(class, index, |request| environment.scan(request))?;
-            *known = Some(state);
-        }
-        let suffix = split_entry(&entry.value)?.0;
-        for key in generations.iter().filter_map(|one| one.entry_key(vector, suffix)) {
-            if environment.get(&key)?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     fn accumulate(&mut self, key: &[u8], value: &[u8], operation: fn(u64, u64) -> u64) {

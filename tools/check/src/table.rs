@@ -180,6 +180,7 @@ impl Scanner<'_> {
         let relation = Arc::clone(&self.relation);
         let mut indexes: Vec<IndexCheck> = (relation.indexes.iter().enumerate())
             .filter(|(_, index)| !index.primary && index.state == IndexState::Valid)
+            .filter(|(_, index)| !relation.awaits_rebuild(index))
             .map(|(position, _)| IndexCheck::new(&self.snapshot.catalog, &relation, position))
             .collect();
         let rows = RowCodec::new(&relation)?.row_prefix();

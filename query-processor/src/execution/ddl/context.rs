@@ -89,7 +89,7 @@ impl DdlEnvironment for StatementEnvironment {
     }
 
     fn allocate_oid(&self, lifetime: Lifetime) -> SqlResult<Oid> {
-        let is_local = lifetime == Lifetime::Session && self.services.has(Feature::ReusedIds);
+        let is_local = lifetime == Lifetime::Session;
         let mut tries = 0;
         loop {
             let oid = match is_local {

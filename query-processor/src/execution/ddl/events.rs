@@ -7,7 +7,6 @@
 use catalog::privileges::{has_privileges_of, reads_all_statistics};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation, Role};
 use ddl::{DdlEffects, RowWork};
-use protocol::Feature;
 use syntax::ast::Statement;
 use types::{Datum, Oid, Row, SqlResult};
 
@@ -32,7 +31,7 @@ pub fn record(
 ) -> SqlResult<()> {
     let (services, catalog) = (&environment.services, &*environment.catalog);
     // The statement that started an extension's script has one entry for all of it.
-    if !services.has(Feature::Events) || environment.session.extension_script.lock().is_some() {
+    if environment.session.extension_script.lock().is_some() {
         return Ok(());
     }
     let objects = describe_all(catalog, effects);
@@ -79,9 +78,6 @@ pub fn is_about_roles(statement: &Statement, effects: &DdlEffects) -> bool {
 /// Deletes the `sys.events` entry of a DDL statement whose background job has failed. The deletion
 /// is part of the transaction that undoes the statement.
 pub fn retract(environment: &StatementEnvironment, job: &Job) -> SqlResult<()> {
-    if !environment.services.has(Feature::Events) {
-        return Ok(());
-    }
     environment.transaction.write(Log::Definitions.deletion(job.created_at, job.relation.into()))
 }
 

@@ -1,7 +1,6 @@
 //! Allocates the id of a new index, from its table's [counter](crate::transaction::index_ids).
 
 use catalog::Relation;
-use protocol::Feature;
 use protocol::key_placement::LeadingType;
 use types::SqlResult;
 
@@ -24,9 +23,7 @@ pub fn allocate(
     leading: Option<LeadingType>,
 ) -> SqlResult<u16> {
     let services = &environment.services;
-    let may_reuse = services.has(Feature::ReusedIds)
-        && !table.is_temporary()
-        && !environment.modes.is_read_only();
+    let may_reuse = !table.is_temporary() && !environment.modes.is_read_only();
     if !may_reuse || table.next_index < first_reused_id() {
         let id = allocate_unused(environment, table, leading)?;
         if !may_reuse || id < first_reused_id() {

@@ -1,6 +1,6 @@
 //! The stored record of a schema change job. Its key is the OID of the job's index, constraint or
-//! table, and its value is a format byte followed by the serialized job. From cluster version 5 on, a
-//! last byte may follow with the number of attempts.
+//! table, and its value is a format byte followed by the serialized job. A last byte may follow
+//! with the number of attempts.
 
 use bytes::{BufMut, Bytes};
 use protocol::Timestamp;

@@ -10,7 +10,7 @@ pub(crate) mod conversion;
 mod databases;
 pub(crate) mod events;
 mod index_ids;
-pub(crate) mod job_record;
+pub mod job_record;
 pub(crate) mod job_view;
 mod regclass_values;
 pub(crate) mod rewrite_plan;

@@ -13,11 +13,11 @@ use executor::locking::{Locks, Mode};
 use executor::spill::RowBuffer;
 use executor::vector_lists::Lists;
 use planner::plan::{Scan, Target};
+use protocol::TableId;
 use protocol::key::is_temporary;
 use protocol::pushdown::{Columns, RangeReads};
 use protocol::storage::{ExpectedReads, ScanCursor, StoredRow};
 use protocol::transaction::{Check, Gap, RowDelta, SchemaUse, Write};
-use protocol::{Feature, TableId};
 use types::{Oid, Row, SqlResult, sqlstate};
 
 use crate::execution::audit::Auditor;
@@ -30,7 +30,7 @@ use crate::shortcuts::Shortcut;
 use crate::statistics::conflicts::Finding;
 use crate::statistics::database::Counter;
 use crate::statistics::usage::RelationUse;
-use crate::transaction::{self, Transaction};
+use crate::transaction;
 
 impl Environment for StatementEnvironment {
     fn base_type(&self, type_oid: Oid) -> Oid {
@@ -103,10 +103,6 @@ impl Environment for StatementEnvironment {
         LargeValues { source: self.transaction.clone(), at }
     }
 
-    fn stores_large_values_apart(&self) -> bool {
-        self.services.has(Feature::LargeValues)
-    }
-
     fn reads_remotely(&self) -> bool {
         self.services.storage.is_remote() && Shortcut::Pushdown.is_on()
     }
@@ -155,9 +151,6 @@ impl Environment for StatementEnvironment {
         self.transaction.state.early_writes.count_write();
         if self.modes.is_read_only() && !is_temporary(&write.key) {
             return Err(transaction::read_only_error("a write"));
-        }
-        if !self.transaction.may_spill() && !self.services.has(Feature::LargeTransactions) {
-            Transaction::check_row_for_version_1(&write)?;
         }
         if let Some(value) = &write.value {
             crate::services::commit::check_size(&self.services, value.len())?;

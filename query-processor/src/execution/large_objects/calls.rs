@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use catalog::large_objects::LargeObject;
 use functions::EvalContext;
-use protocol::Feature;
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
 use crate::execution::audit::audited;
@@ -146,7 +145,6 @@ impl Call<'_> {
     fn create(&self, wanted: Oid, data: &[u8]) -> SqlResult<Oid> {
         let _caller = self.begin_change()?;
         let services = &self.environment.services;
-        services.require_version(Feature::LargeObjects, "a large object")?;
         loop {
             // The OID can be taken: the counter wraps around, and a restored dump chooses its own OIDs.
             let oid =

@@ -8,8 +8,7 @@
 //!
 //! Every change of an object locks and writes its header, so the other rows need no conflict check.
 //! The table's id is in the range of user tables. Its rows therefore spill, are staged by large
-//! transactions, and reach backups and standbys as other rows do. It exists from cluster version 3;
-//! the garbage collector of an older node would delete it.
+//! transactions, and reach backups and standbys as other rows do.
 
 use bytes::Bytes;
 use catalog::large_objects::{LARGE_OBJECT_CATALOG, LargeObject, undefined_large_object};

@@ -86,12 +86,11 @@ impl CandidateScan {
     /// and such moves are tracked only per table. So all rows of a table are allowed if any of its
     /// primary keys has been updated.
     ///
-    /// `key_changes` finds the tables with such updates, given the snapshot and the keys of the
-    /// candidates. If it returns `None`, all rows are allowed.
+    /// `key_changes` finds the tables with such updates, given the snapshot of the candidates.
     pub fn allows(
         &mut self,
         key: &Bytes,
-        key_changes: impl FnOnce(Timestamp, Vec<Bytes>) -> SqlResult<Option<BTreeSet<TableId>>>,
+        key_changes: impl FnOnce(Timestamp) -> SqlResult<BTreeSet<TableId>>,
     ) -> SqlResult<bool> {
         self.seen.take_if(|seen| seen.len() >= MAXIMUM_LOCKS);
         self.seen.iter_mut().for_each(|seen| seen.push(key.clone()));
@@ -100,13 +99,9 @@ impl CandidateScan {
             self.matched.insert(known.clone());
             return Ok(true);
         }
-        if self.key_changes.is_none() {
-            self.key_changes =
-                key_changes(earlier.snapshot, earlier.keys.iter().cloned().collect())?;
-        }
-        let Some(tables) = &self.key_changes else {
-            self.earlier = None;
-            return Ok(true);
+        let tables = match &mut self.key_changes {
+            Some(tables) => tables,
+            unknown => unknown.insert(key_changes(earlier.snapshot)?),
         };
         let may_have_moved = table_of(key).is_some_and(|table| tables.contains(&table));
         self.skipped += usize::from(!may_have_moved);

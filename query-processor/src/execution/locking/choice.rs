@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use executor::locking::{ChosenRows, Locks, OfferedKeys};
 use locks::{Choice, Handle, Mode, RowLock, Status, Verdict};
-use protocol::{Feature, Timestamp};
+use protocol::Timestamp;
 use types::SqlResult;
 
 use crate::execution::environment::StatementEnvironment;
@@ -55,7 +55,9 @@ impl Answer {
 /// See [`Locks::spare_rows`].
 pub(super) fn spare_rows(environment: &StatementEnvironment) -> Option<usize> {
     let services = &environment.services;
-    (services.node.others_commit() && services.has(Feature::StatementLocks))
+    services
+        .node
+        .others_commit()
         .then(|| if has_regions(services) { SPARE_ROWS_BETWEEN_REGIONS } else { SPARE_ROWS })
 }
 
@@ -169,33 +171,6 @@ pub(super) fn lock_ahead(
 
 fn new_lock(handle: &Handle, key: &Bytes, mode: Mode) -> RowLock {
     RowLock { key: key.clone(), mode, sequence: handle.new_sequence(), is_kept: true }
-}
-
-/// Locks a row for NOWAIT in a cluster with several regions, where a lock can outlast the reply to its
-/// holder's COMMIT. Before cluster version 6, only a choice waits for that commit. Returns whether the lock was free, or `None` if the caller must request it.
-pub(super) fn lock_unless_busy(
-    environment: &StatementEnvironment,
-    keys: &[Bytes],
-    mode: Mode,
-) -> SqlResult<Option<bool>> {
-    let (services, held) = (&environment.services, &environment.transaction.locks);
-    let [key] = keys else { return Ok(None) };
-    if !has_regions(services)
-        || services.has(Feature::WokenWaiters)
-        || !services.has(Feature::StatementLocks)
-        || !held.has_room()
-        || held.holds(key, mode)
-    {
-        return Ok(None);
-    }
-    Ok(match ask(environment, keys, mode, 1, Timestamp::MAX)?[0].verdict {
-        Verdict::Granted => {
-            held.add(keys, mode);
-            Some(true)
-        }
-        Verdict::Busy => Some(false),
-        Verdict::MayHaveChanged | Verdict::NotExamined => None,
-    })
 }
 
 /// Sends one request, and returns an answer for each key. On return, storage has applied the commits

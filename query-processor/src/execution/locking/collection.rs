@@ -10,8 +10,8 @@ use coordination::collection::{Statement, class_of, try_confirm, unconfirmed};
 pub(super) use coordination::collection::{collect, release_deleted};
 use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Handle, Mode, announcement};
+use protocol::Timestamp;
 use protocol::transaction::ConflictClass;
-use protocol::{Feature, Timestamp};
 use types::{SqlError, SqlResult};
 
 use crate::errors;
@@ -66,7 +66,6 @@ impl<E: Deref<Target = StatementEnvironment>> Drop for Collection<E> {
 fn may_collect(environment: &StatementEnvironment) -> bool {
     environment.services.node.others_commit()
         && Shortcut::CollectedLocks.is_on()
-        && environment.services.has(Feature::StatementLocks)
         && environment.transaction.locks.collecting() == Collecting::No
 }
 

@@ -21,7 +21,6 @@ use executor::locking::{
 use executor::modify::exclusion::AnnouncedSearch;
 use locks::{Mode, Wait, announcement};
 use planner::plan::LockWait;
-use protocol::Feature;
 use protocol::key::table_of;
 use protocol::storage::Changed;
 use protocol::threshold::Threshold;
@@ -55,16 +54,6 @@ type Keys = SmallVec<Bytes, 1>;
 fn shared_keys(transaction: &Transaction, modes: &StatementModes, keys: &[Bytes]) -> Keys {
     let is_shared = |key: &&Bytes| !modes.is_read_only() && transaction.is_shared(key);
     keys.iter().filter(is_shared).cloned().collect()
-}
-
-/// `mode`, or the nearest one that all nodes know.
-fn known_mode(environment: &StatementEnvironment, mode: Mode) -> Mode {
-    let is_known = || environment.services.has(Feature::UpdateLocks);
-    match mode {
-        Mode::NoKeyWrite if !is_known() => Mode::NoKeyUpdate,
-        Mode::WriteProbe if !is_known() => Mode::Probe,
-        mode => mode,
-    }
 }
 
 /// Records that `keys` were just locked, so that COMMIT checks them for conflicts only from now on.
@@ -131,13 +120,8 @@ fn lock_without_waiting(
     mode: Mode,
     wait: LockWait,
 ) -> SqlResult<bool> {
-    if wait == LockWait::NoWait {
-        if collection::collect(environment, keys, mode)? {
-            return Ok(true);
-        }
-        if let Some(is_free) = choice::lock_unless_busy(environment, keys, mode)? {
-            return Ok(is_free);
-        }
+    if wait == LockWait::NoWait && collection::collect(environment, keys, mode)? {
+        return Ok(true);
     }
     match block_on_lock(&environment.services, acquire_locks(environment, keys, mode, Wait::No))? {
         Outcome::Granted => Ok(true),
@@ -156,7 +140,6 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_rows(&self, keys: &[Bytes], mode: Mode, wait: LockWait) -> SqlResult<Locked> {
-        let mode = known_mode(self, mode);
         let (keys, transaction) =
             (shared_keys(&self.transaction, &self.modes, keys), &self.transaction);
         // Under READ COMMITTED, the transaction records a timestamp for each locked key. Spill
@@ -254,7 +237,8 @@ impl Locks for StatementEnvironment {
     }
 
     fn note_updated(&self, keys: &[Bytes]) -> SqlResult<()> {
-        let (held, mode) = (&self.transaction.locks, known_mode(self, Mode::NoKeyWrite));
+        let held = &self.transaction.locks;
+        let mode = Mode::NoKeyWrite;
         let lacks_mode =
             |key: &&Bytes| held.holds(key, Mode::NoKeyUpdate) && !held.holds(key, mode);
         let keys: Keys = keys.iter().filter(lacks_mode).cloned().collect();
@@ -294,7 +278,6 @@ impl Locks for StatementEnvironment {
     }
 
     fn lock_keys(&self, keys: &[Bytes], mode: Mode) -> SqlResult<bool> {
-        let mode = known_mode(self, mode);
         let (keys, before) =
             (shared_keys(&self.transaction, &self.modes, keys), self.transaction.tau_start());
         acquire_in_place(self, &keys, mode, Awaited::Keys)?;
@@ -411,8 +394,7 @@ impl Locks for StatementEnvironment {
         conflicts: &dyn Fn(&[u8]) -> SqlResult<bool>,
     ) -> SqlResult<bool> {
         let (transaction, held) = (&self.transaction, &self.transaction.locks);
-        if !self.services.has(Feature::ExclusionRowLocks)
-            || shared_keys(transaction, &self.modes, std::slice::from_ref(group)).is_empty()
+        if shared_keys(transaction, &self.modes, std::slice::from_ref(group)).is_empty()
             || held.holds(group, Mode::KeyWrite)
         {
             return Ok(false);
@@ -468,27 +450,8 @@ impl Locks for StatementEnvironment {
     }
 
     fn is_candidate(&self, key: &Bytes) -> SqlResult<bool> {
-        let key_changes = |since, mut keys: Vec<Bytes>| {
-            let (storage, now) = (&self.services.storage, self.snapshot());
-            // A transaction that changes primary keys announces the change by locking a marker key
-            // of the table. Nodes that run release 0.2.0 do not lock that key, and a cluster may
-            // contain such nodes until its version is 3. Use the cluster version from the start of
-            // the transaction, because the upgrade may have been finalized while this statement
-            // waited for a lock.
-            let has_markers = self.transaction.first_cluster_version.has(Feature::KeyChangeLocks);
-            if !has_markers && self.services.node.others_commit() && since < now {
-                keys.sort_unstable();
-                let changed = storage.changed_keys(
-                    &shared_keys(&self.transaction, &self.modes, &keys),
-                    since,
-                    now,
-                );
-                if changed.map_err(errors::from_read)?.iter().any(|one| one.is_deleted) {
-                    return Ok(None);
-                }
-            }
-            key_changes::rekeyed_tables(storage, (since, now)).map(Some)
-        };
+        let key_changes =
+            |since| key_changes::rekeyed_tables(&self.services.storage, (since, self.snapshot()));
         self.attempt.with_candidates(|candidates| candidates.allows(key, key_changes))
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use catalog::{IndexState, VectorLayout};
@@ -17,20 +17,22 @@ use executor::vector_lists::entries::Entry;
 use executor::vector_lists::growing::{self, BlockWriter, Location, Summary};
 use executor::vector_lists::{Lists, corrupted, list_prefix, list_range, request};
 use executor::{Environment, RowCodec};
-use protocol::key::{PREFIX_BYTES, prefix};
+use protocol::key::{PREFIX_BYTES, PRIMARY_INDEX, prefix};
 use protocol::storage::StoredRow;
 use protocol::transaction::{Check, ConflictClass, Refusal, Write};
 use types::{Oid, SqlResult};
 use vectors::codes::point;
 
 use super::reorganize::{next_task, reorganize};
-use super::{CONTENDED_MAX, STEP_ENTRIES, pause, prefix_of_rows};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::vector_indexes::new_version;
 use crate::jobs::system_session::SystemSession;
 use crate::services::Services;
 
+const STEP_ENTRIES: usize = 1_000;
+/// A pass stops after it has conflicted with writers on this many rows.
+const CONTENDED_MAX: usize = 32;
 /// A step begins no further work once it has written this much.
 const STEP_BYTES: usize = 1 << 20;
 /// After this many steps, the other indexes get their turn.
@@ -84,6 +86,18 @@ pub(super) async fn maintain(services: &Arc<Services>, table: Oid, index: Oid) -
         pause(began).await;
     }
     Ok(had_work)
+}
+
+/// Sleeps for as long as the step took, so that the job uses at most half of a core. The sleep is
+/// capped, so long steps can use more.
+async fn pause(began: Instant) {
+    tokio::time::sleep(began.elapsed().min(Duration::from_millis(200))).await;
+}
+
+fn prefix_of_rows(environment: &StatementEnvironment, table: Oid) -> [u8; PREFIX_BYTES] {
+    let table =
+        environment.catalog.relation(table).expect("the step found the table in this catalog");
+    prefix(table.table_id, PRIMARY_INDEX)
 }
 
 /// Leaves the writes of one step in the transaction. Returns `None` if there is nothing to do.

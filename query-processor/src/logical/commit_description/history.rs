@@ -28,8 +28,8 @@ pub struct Redefinition {
     pub after: Option<Descriptor>,
     /// Whether the descriptor's value before this commit is known. If not, `before` is meaningless.
     pub is_known: bool,
-    /// Whether the commit ran TRUNCATE on the relation. `None` before cluster version 3, when
-    /// commits did not record this.
+    /// Whether the commit ran TRUNCATE on the relation. `None` if the commit is in a form that
+    /// does not record this.
     pub is_truncated: Option<bool>,
 }
 

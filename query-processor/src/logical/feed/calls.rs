@@ -5,7 +5,7 @@ use std::sync::Arc;
 use change_feed::lsn;
 use change_feed::record::{Plugin, Progress, Slot};
 use pgoutput::Lsn;
-use protocol::{Feature, Timestamp};
+use protocol::Timestamp;
 use types::{Datum, Row, SqlError, SqlResult, oid, sqlstate};
 
 use super::decoder::{Cursor, Decoder};
@@ -213,7 +213,7 @@ fn changes(
     };
     let rows: Vec<Row> = records.into_iter().map(row).collect();
     let reached = decoder.decoded().min(until);
-    if !consumes && rows.is_empty() && environment.services.has(Feature::QuietSlots) {
+    if !consumes && rows.is_empty() {
         return close_caught_up(environment, decoder, reached).map(|()| rows);
     }
     let confirmed = if consumes { reached } else { Timestamp::ZERO };

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use change_feed::lsn;
 use commit::CommitFailure;
+use protocol::Timestamp;
 use protocol::key::SystemIndex;
 use protocol::transaction::{DecidedTransaction, Write};
-use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 
@@ -84,7 +84,6 @@ impl LogicalMessage {
 /// the result is then the position of the transaction's snapshot.
 pub fn emit(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResult<Datum> {
     let services = &environment.services;
-    services.require_version(Feature::LogicalMessages, "pg_logical_emit_message")?;
     services.require_primary("pg_logical_emit_message")?;
     let (is_transactional, prefix, content): (_, _, &[u8]) = match arguments {
         [Datum::Bool(kind), Datum::Text(prefix), Datum::Text(text)] => {

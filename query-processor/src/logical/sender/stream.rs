@@ -10,7 +10,7 @@ use bytes::BufMut;
 use change_feed::lsn;
 use change_feed::record::{FeedPosition, Progress, SenderProgress};
 use pgoutput::{Lsn, ReceiverMessage, SenderMessage};
-use protocol::{Feature, Timestamp};
+use protocol::Timestamp;
 use session::StopReason;
 use session::connection::{Exchanged, FLUSH_BYTES};
 use tokio::time::timeout;
@@ -56,8 +56,6 @@ struct Stream {
     announced: Timestamp,
     /// What is added to this cluster's timestamps to get their feed times.
     offset: u64,
-    /// Whether the slot may advance without a confirmation.
-    advances_itself: bool,
     progress: SenderProgress,
     stored: (SenderProgress, Instant),
     heard_at: Instant,
@@ -157,7 +155,6 @@ impl Stream {
             skipped,
             announced,
             offset: decoder.cursor.held.lineage.present(Timestamp::ZERO).0,
-            advances_itself: false,
             decoder: Some(decoder),
             progress: SenderProgress::default(),
             stored: (SenderProgress::default(), now),
@@ -192,7 +189,6 @@ impl Stream {
             }
             // The client is not read during this work, so that time is not its silence.
             let began = Instant::now();
-            self.advances_itself = session.services.has(Feature::QuietSlots);
             self.store().await;
             if !session.client.is_output_full() {
                 let is_tick = self.keepalive_at.elapsed() >= KEEPALIVE_INTERVAL;
@@ -318,10 +314,10 @@ impl Stream {
             (self.decoder.as_mut()?, lsn::before(Lsn(self.progress.flushed)));
         let (mut progress, mut needless) = (Progress::at(confirmed), confirmed);
         let [before_last, last] = decoder.last_sent();
-        if self.advances_itself && before_last <= confirmed && !decoder.is_in_transaction() {
+        if before_last <= confirmed && !decoder.is_in_transaction() {
             progress.caught_up = self.sent;
         }
-        if self.advances_itself && last.max(self.skipped) <= confirmed {
+        if last.max(self.skipped) <= confirmed {
             needless = self.sent;
         }
         Some((decoder.cursor.position_at(needless), progress))

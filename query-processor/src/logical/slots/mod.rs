@@ -27,8 +27,8 @@ use change_feed::record::{
     CommitPosition, FeedPosition, Owner, Plugin, Progress, SenderProgress, Slot,
 };
 use change_feed::sweep::lease_end;
+use protocol::Timestamp;
 use protocol::transaction::DecidedTransaction;
-use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -79,7 +79,6 @@ fn check_name(name: &str) -> SqlResult<()> {
 }
 
 fn check_decoding(services: &Services) -> SqlResult<()> {
-    services.require_version(Feature::LogicalReplication, "logical decoding")?;
     match services.node.is_standby() {
         true => Err(errors::unsupported("logical decoding on a standby")),
         false => Ok(()),
@@ -127,10 +126,7 @@ pub(crate) async fn current_timestamp(services: &Services) -> SqlResult<Timestam
 
 /// The terms of the primaries, as of storage's watermark.
 pub(crate) fn lineage(services: &Services) -> SqlResult<Lineage> {
-    match services.has(Feature::SlotsOnStandbys) {
-        true => services.node.lineage(),
-        false => Ok(Lineage::default()),
-    }
+    services.node.lineage()
 }
 
 /// The feed time of [`current_timestamp`].
@@ -251,7 +247,6 @@ impl HeldSlot {
     ) -> SqlResult<(HeldSlot, Slot)> {
         check_decoding(services)?;
         let held = HeldSlot::new(services, name, false)?;
-        let is_carried = services.has(Feature::SlotsOnStandbys);
         let take = |slot| {
             let mut slot = available(name, slot, consumer)?;
             if slot.database != consumer.database {
@@ -260,13 +255,11 @@ impl HeldSlot {
                 return Err(SqlError::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
             }
             slot.check_valid()?;
-            if is_carried {
-                let epoch = &mut slot.position.history.epoch;
-                held.lineage.check_not_lost(name, slot.progress.confirmed, *epoch)?;
-                held.lineage.check_not_lost(name, claimed, *epoch)?;
-                *epoch = held.lineage.epoch();
-                slot.time = held.lineage.before_gap(slot.time);
-            }
+            let epoch = &mut slot.position.history.epoch;
+            held.lineage.check_not_lost(name, slot.progress.confirmed, *epoch)?;
+            held.lineage.check_not_lost(name, claimed, *epoch)?;
+            *epoch = held.lineage.epoch();
+            slot.time = held.lineage.before_gap(slot.time);
             Ok(Some(Slot { owner: Some(held.owner(consumer, sender)), ..slot }))
         };
         let slot = update(services, name, take).await?.expect("the slot was stored");

@@ -27,8 +27,10 @@ pub struct RelationSummary {
     pub table: TableId,
     /// The numbers of the indexes in storage.
     pub indexes: Box<[u16]>,
-    /// The OID of each `hnsw` index that has entries, and whether it is a growing one.
-    pub vector_indexes: Box<[(Oid, bool)]>,
+    /// The OID of each growing vector index that has entries.
+    pub vector_indexes: Box<[Oid]>,
+    /// Whether a vector index awaits its rebuild, or is the replacement of one.
+    pub needs_rebuild: bool,
     pub is_analyzed_automatically: bool,
 }
 
@@ -37,14 +39,21 @@ impl RelationSummary {
         let vector_indexes = relation
             .indexes
             .iter()
-            .filter(|index| index.access_method() == "hnsw" && !relation.is_partitioned())
-            .map(|index| (index.oid, index.vector_layout() == Some(VectorLayout::Growing)));
+            .filter(|index| {
+                index.vector_layout() == Some(VectorLayout::Growing) && !relation.is_partitioned()
+            })
+            .map(|index| index.oid);
         RelationSummary {
             oid: relation.oid,
             database,
             table: relation.table_id,
             indexes: relation.indexes.iter().map(|index| index.number).collect(),
             vector_indexes: vector_indexes.collect(),
+            needs_rebuild: !relation.is_partitioned()
+                && relation
+                    .indexes
+                    .iter()
+                    .any(|index| relation.awaits_rebuild(index) || index.replaced_oid().is_some()),
             is_analyzed_automatically: catalog::is_stored(relation.kind)
                 && !relation.options.iter().any(turns_autovacuum_off),
         }
@@ -64,12 +73,14 @@ pub struct AllRelations {
     /// Pairs of a storage id and its relation.
     by_table: BTreeSet<(u32, Oid)>,
     with_vector_indexes: BTreeSet<Oid>,
+    needing_rebuild: BTreeSet<Oid>,
     /// The keys of the descriptors that this binary cannot decode in full.
     incomplete: BTreeSet<Bytes>,
     /// The relations whose summaries have appeared, changed or gone, each with the storage id that it
     /// had before. Automatic ANALYZE takes them.
     pub changed_relations: BTreeMap<Oid, Option<TableId>>,
-    /// The databases in which a descriptor was read that may be outdated. The catalog migration takes them.
+    /// The databases in which a descriptor was read that may be outdated. The `migration` crate
+    /// takes them.
     pub outdated_databases: BTreeSet<Oid>,
 }
 
@@ -85,6 +96,11 @@ impl AllRelations {
 
     pub fn with_vector_indexes(&self) -> &BTreeSet<Oid> {
         &self.with_vector_indexes
+    }
+
+    /// See [`RelationSummary::needs_rebuild`].
+    pub fn needing_rebuild(&self) -> &BTreeSet<Oid> {
+        &self.needing_rebuild
     }
 
     /// If not, stored rows that seem to belong to no relation may still be in use.
@@ -165,10 +181,12 @@ impl AllRelations {
             self.by_oid.remove(&oid);
             self.by_table.remove(&(table.0, oid));
             self.with_vector_indexes.remove(&oid);
+            self.needing_rebuild.remove(&oid);
         }
         if let Some(new) = new {
             self.by_table.insert((new.table.0, oid));
             self.with_vector_indexes.extend((!new.vector_indexes.is_empty()).then_some(oid));
+            self.needing_rebuild.extend(new.needs_rebuild.then_some(oid));
             self.by_oid.insert(oid, new);
         }
     }
@@ -187,6 +205,7 @@ mod tests {
             table: TableId(table),
             indexes: Box::default(),
             vector_indexes: Box::default(),
+            needs_rebuild: false,
             is_analyzed_automatically: true,
         }
     }

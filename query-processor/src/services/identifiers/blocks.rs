@@ -1,7 +1,7 @@
 //! Reserves blocks of ids from the stored counters, and hands them out.
 //!
-//! Before cluster version 6, all ids come from one counter that only rises. The first reservation from
-//! another counter *retires* it, so a node that has yet to learn of the version cannot go on with it.
+//! A cluster may have stored one *old counter* for all its ids. The counters of objects and tables
+//! then start where it has stopped, and mark it as retired.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::lost_ids::{Reached, reserve_after_skip};
-use protocol::key::{FIRST_HOMED_TABLE, PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
+use protocol::Timestamp;
+use protocol::key::{PRIMARY_INDEX, SEQUENCE_TABLE, prefix};
 use protocol::storage::{ReadError, SnapshotPin, StoredRow};
 use protocol::transaction::{ConflictClass, Write};
-use protocol::{Feature, Timestamp};
 use types::oid::FIRST_USER_OID;
 use types::{SqlError, SqlResult, sqlstate};
 
 use super::counter::{Counter, Times};
-use super::spaces::{OID_BLOCK, Space, first_reused_id};
+use super::spaces::{Space, first_reused_id};
 use crate::errors;
 use crate::services::interruptible::WaitMutex;
 use crate::services::{Services, interruptible};
@@ -40,9 +40,9 @@ struct Block {
     epoch: u64,
 }
 
-/// The node's blocks. The key of the old counter's block is `None`.
+/// The node's blocks.
 #[derive(Default)]
-pub struct Blocks(WaitMutex<HashMap<Option<Space>, Block>>);
+pub struct Blocks(WaitMutex<HashMap<Space, Block>>);
 
 fn later(time: Timestamp, by: Duration) -> Timestamp {
     Timestamp(time.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
@@ -56,12 +56,8 @@ fn write(key: Bytes, value: Vec<u8>) -> Write {
     Write { key, value: Some(value.into()), class: Some(ConflictClass::Exclusive) }
 }
 
-/// Takes an id from a block. `reserve` gets the expiry of a new block, and returns its ids.
-fn take(
-    services: &Services,
-    space: Option<Space>,
-    reserve: impl FnOnce(Timestamp) -> SqlResult<Range<u32>>,
-) -> SqlResult<Option<u32>> {
+/// The next number of `space`.
+pub fn next(services: &Services, space: Space) -> SqlResult<u32> {
     let mut blocks = interruptible::lock(&services.id_blocks.0)?;
     let (now, epoch) = (services.clock.now().latest, services.node.epoch());
     let is_usable =
@@ -70,9 +66,10 @@ fn take(
         blocks.retain(|_, block| is_usable(block));
         let life = (services.config.transaction_age / BLOCK_LIFE_DIVISOR).max(BLOCK_LIFE_MIN);
         let expiry = later(now, life);
-        blocks.insert(space, Block { ids: reserve(expiry)?, expiry, epoch });
+        blocks.insert(space, Block { ids: reserve(services, space, expiry)?, expiry, epoch });
     }
-    Ok(blocks.get_mut(&space).and_then(|block| block.ids.next()))
+    let number = blocks.get_mut(&space).and_then(|block| block.ids.next());
+    Ok(number.expect("a new block is not empty"))
 }
 
 /// The key of the old counter. It sorts before the counters of all sequences.
@@ -80,43 +77,10 @@ fn old_key() -> Bytes {
     [&prefix(SEQUENCE_TABLE, PRIMARY_INDEX)[..], &[0]].concat().into()
 }
 
-/// The next id of the old counter, and whether that counter is retired.
-fn read_old(services: &Services, tau: Timestamp) -> SqlResult<(u32, bool)> {
-    let Some(value) = services.read_row(&old_key(), tau)? else {
-        return Ok((FIRST_USER_OID, false));
-    };
-    let (next, rest) = value.split_first_chunk().ok_or_else(corrupt)?;
-    Ok((u32::from_be_bytes(*next), rest == [RETIRED]))
-}
-
-pub fn needs_finalization(message: &str) -> SqlError {
-    SqlError::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message)
-        .hint("To reuse ids, upgrade every node and run \"quorate cluster finalize\".")
-}
-
-/// The next id of the old counter. `None` once the cluster reuses ids.
-pub fn next_old(services: &Services) -> SqlResult<Option<u32>> {
-    if services.has(Feature::ReusedIds) {
-        return Ok(None);
-    }
-    let reserve = |tau| {
-        let (next, is_retired) = read_old(services, tau)?;
-        if is_retired {
-            return Ok((vec![write(old_key(), retired(next))], 0..0));
-        }
-        let end = next.checked_add(OID_BLOCK.get() as u32).filter(|end| *end <= FIRST_HOMED_TABLE);
-        let end = end.ok_or_else(|| needs_finalization("out of object identifiers"))?;
-        Ok((vec![write(old_key(), end.to_be_bytes().to_vec())], next..end))
-    };
-    take(services, None, |_| commit_reservation(services, reserve))
-}
-
-fn commit_reservation(
-    services: &Services,
-    make: impl Fn(Timestamp) -> SqlResult<(Vec<Write>, Range<u32>)>,
-) -> SqlResult<Range<u32>> {
-    let reservation = reserve_after_skip(&*services.storage, &services.committer, make);
-    interruptible::block_on(services, reservation)
+/// The next id of the old counter.
+fn read_old(services: &Services, tau: Timestamp) -> SqlResult<u32> {
+    let Some(value) = services.read_row(&old_key(), tau)? else { return Ok(FIRST_USER_OID) };
+    value.first_chunk().copied().map(u32::from_be_bytes).ok_or_else(corrupt)
 }
 
 fn retired(next: u32) -> Vec<u8> {
@@ -168,7 +132,7 @@ fn counter_or_first(
     let next = match (read_counter(services, space, tau)?, space) {
         (Some(counter), _) => return Ok(counter),
         (None, Space::Objects | Space::Tables { .. }) => {
-            let (next, _) = read_old(services, tau)?;
+            let next = read_old(services, tau)?;
             writes.push(write(old_key(), retired(next)));
             next
         }
@@ -196,7 +160,8 @@ fn reserve(services: &Services, space: Space, block_expiry: Timestamp) -> SqlRes
         writes.push(counter_write(space, &counter));
         Ok((writes, block.ok_or_else(|| space.exhausted())?))
     };
-    commit_reservation(services, make)
+    let reservation = reserve_after_skip(&*services.storage, &services.committer, make);
+    interruptible::block_on(services, reservation)
 }
 
 /// The positions of the OID counters in the database that `scan` reads.
@@ -221,12 +186,6 @@ pub fn skip_oids(
     tau: Timestamp,
 ) -> SqlResult<Vec<Write>> {
     let count = u32::try_from(count).unwrap_or(u32::MAX);
-    let (next, is_retired) = read_old(services, tau)?;
-    if !is_retired && !services.has(Feature::ReusedIds) {
-        let room = FIRST_HOMED_TABLE.saturating_sub(next);
-        let end = next + count.min(SKIPPED_OBJECTS).min(room / 2);
-        return Ok(vec![write(old_key(), end.to_be_bytes().to_vec())]);
-    }
     let times = times(services, Timestamp::ZERO, services.clock.now().latest);
     let mut writes = Vec::new();
     let mut objects = counter_or_first(services, Space::Objects, tau, times, &mut writes)?;
@@ -238,10 +197,4 @@ pub fn skip_oids(
     writes.push(counter_write(Space::Objects, &objects));
     writes.push(counter_write(Space::LargeObjects, &large));
     Ok(writes)
-}
-
-/// The next number of `space`. The cluster must have [`Feature::ReusedIds`].
-pub fn next(services: &Services, space: Space) -> SqlResult<u32> {
-    let number = take(services, Some(space), |expiry| reserve(services, space, expiry))?;
-    Ok(number.expect("a new block is not empty"))
 }

@@ -101,7 +101,7 @@ impl Space {
         horizon: Timestamp,
         now: Timestamp,
     ) -> SqlResult<Vec<u32>> {
-        // What a number is added to in a table id. Tables of the first release have just the number.
+        // What a number is added to in a table id. Some tables have just the number.
         let bases = match self {
             Space::Objects => vec![0, FIRST_SPREAD_TABLE],
             Space::Tables { base, .. } => vec![base],

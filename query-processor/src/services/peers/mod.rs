@@ -14,8 +14,8 @@ use catalog::SessionActivity;
 use commit::outcome::Xid;
 use futures::future::join_all;
 use limits::shared::Publish;
+use protocol::Timestamp;
 use protocol::journal::BoxFuture;
-use protocol::{Feature, Timestamp};
 use serde::{Deserialize, Serialize};
 use types::{Oid, SqlResult};
 
@@ -207,9 +207,6 @@ impl Services {
     async fn broadcast(self: &Arc<Self>, request: Request) -> SqlResult<Replies> {
         let (own, network) = (self.node.number(), self.peers.network.get());
         let mut nodes = network.map(|network| network.nodes()).unwrap_or_default();
-        if matches!(request, Request::Diagnosis { .. }) && !self.has(Feature::Diagnosis) {
-            nodes.clear();
-        }
         nodes.push(own);
         nodes.retain(|node| request.concerns(*node));
         let calls: Vec<BoxFuture<Option<Response>>> = nodes

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use catalog::Catalog;
 use catalog::privileges::{has_any_column_privilege, has_relation_privilege};
 use protocol::key::{FIRST_USER_TABLE, table_of};
-use protocol::{Feature, TableId, Timestamp};
+use protocol::{TableId, Timestamp};
 use types::{Oid, SqlResult};
 
 use crate::execution::environment::StatementEnvironment;
@@ -167,7 +167,6 @@ pub async fn reserve(session: &mut Session, environment: &StatementEnvironment) 
     let (services, transaction) = (&environment.services, &environment.transaction);
     let Some(streak) = session.retry.losses.streak.as_deref() else { return Ok(()) };
     if !Shortcut::Reservations.is_on()
-        || !services.has(Feature::ReadReservations)
         || environment.modes.is_read_only()
         || transaction.is_snapshot_fixed()
     {

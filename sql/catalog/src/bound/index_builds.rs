@@ -6,8 +6,8 @@ use types::Oid;
 
 /// The version of the ICU data crates. A test compares it with `Cargo.lock`.
 pub const ICU_VERSION: &str = "2.4";
-/// Releases up to 0.3.0 lack this suffix. They left `İ` and the Greek letters with a subscript iota
-/// unchanged in `lower` and `upper`, and used the full case mapping for trigrams.
+/// An index whose version lacks this suffix was built with `İ` and the Greek letters with a
+/// subscript iota unchanged by `lower` and `upper`, and with the full case mapping for trigrams.
 const CASE_MAPPING: &str = ", simple case mapping";
 
 /// Records how an index was built. The record is stored only if the index depends on Unicode data,

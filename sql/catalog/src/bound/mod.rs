@@ -10,8 +10,7 @@
 //!
 //! `TREE` is the definition (postcard, base64). The planner gets it through [`expression`],
 //! [`query`] and [`statements`]. `SQL` is the deparsed form of what these return, and has `LENGTH`
-//! bytes. Nodes of release 0.2.0 plan from `SQL`. From cluster version 5 on, the names in `SQL` can
-//! be outdated. A string without the comment is *unbound*: the format of cluster version 1. See
+//! bytes. The names in `SQL` can be outdated. A string without the comment is *unbound*. See
 //! `docs/internals/decisions/bound-definitions.md`.
 //!
 //! | what | stored as |
@@ -190,7 +189,7 @@ impl Tree {
         format!("{PREFIX}{}:{tree}*/{sql}", sql.len())
     }
 
-    /// The definition as plain SQL without a bound tree, which is how cluster version 1 stores it.
+    /// The definition as plain SQL without a bound tree.
     pub fn to_portable_sql(&self, catalog: &Catalog, owner: Owner<'_>) -> SqlResult<String> {
         self.to_sql(catalog, owner, Naming::Portable)
     }

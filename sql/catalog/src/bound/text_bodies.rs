@@ -1,4 +1,4 @@
-//! The search path of a `BEGIN ATOMIC` or `RETURN` body that an earlier release stored as text.
+//! The search path of a `BEGIN ATOMIC` or `RETURN` body that is stored as text.
 //!
 //! Such a body is bound by the catalog migration if a tree can represent it. Until then its names
 //! are resolved at each call, along a path that the session cannot influence. Other roles may

@@ -52,7 +52,7 @@ pub enum Reference {
     Collation(Oid),
     /// An extension, or any other object named by a `reg*` constant.
     Object(Oid),
-    /// The rules of cluster version 5, by which collations reach functions and the fields of records.
+    /// Collations reach functions and the fields of records.
     /// It is recorded for index expressions, partition keys and generated columns.
     InheritedCollations,
 }

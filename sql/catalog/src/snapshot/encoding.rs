@@ -11,10 +11,9 @@ use crate::descriptor::Descriptor;
 /// The version byte before each stored descriptor.
 const DESCRIPTOR_VERSION: u8 = 1;
 
-/// A descriptor from an older release lacks the fields that later releases added. Before such a
-/// descriptor is decoded, this many zero bytes are appended, so that the missing fields decode as
-/// their defaults. The number must be large enough to encode the defaults of all fields that were
-/// ever added to a descriptor.
+/// A stored descriptor may lack trailing fields. Before it is decoded, this many zero bytes are
+/// appended, so that the missing fields decode as their defaults. The number must be large enough
+/// to encode the defaults of all fields that were ever added to a descriptor.
 const ADDED_BYTES: usize = 64;
 
 impl Descriptor {
@@ -87,8 +86,7 @@ impl Descriptor {
     }
 
     /// Decodes a stored descriptor. Returns `None` if this binary does not understand all of its
-    /// bytes. A descriptor from an earlier release lacks the fields that were appended since; they
-    /// are decoded as if their bytes were zero.
+    /// bytes. Missing trailing fields are decoded as if their bytes were zero.
     pub fn decode(bytes: &[u8]) -> Option<Descriptor> {
         let (descriptor, extra) = Descriptor::decode_prefix(bytes)?;
         extra.iter().all(|byte| *byte == 0).then_some(descriptor)

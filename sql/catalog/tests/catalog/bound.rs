@@ -77,8 +77,6 @@ fn view_stored_by_release_0_2_deparses_to_the_same_sql() {
     let released = statements(&catalog, Owner::None, sql(stored)).expect("it parses");
     assert_eq!(without_locations(&lowered.expect("it lowers")), without_locations(&released));
     let encoded = tree.encode(&catalog, Owner::None, Usage::Query).expect("it lowers");
-    // Servers that run release 0.2.0 parse the SQL text that is stored with the tree, so the exact
-    // spelling of that text is part of the format.
     let expected = include_str!("../golden/format-1-deparsed.txt").trim_end();
     assert_eq!(encoded, format!("/*bound:1:{}:{released_tree}*/{expected}", expected.len()));
     let deparsed = statements(&catalog, Owner::None, sql(&encoded)).expect("it parses");

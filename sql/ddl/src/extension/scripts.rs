@@ -6,7 +6,6 @@
 
 use catalog::extensions::{self, Control, ExtensionHost, SqlExtension, Versions, check_name};
 use catalog::{Catalog, Descriptor, Extension, PG_CATALOG, TEMPORARY_SCHEMA, quote_identifier};
-use protocol::Feature;
 use syntax::ast::{CreateExtension, CreateSchema, ObjectName};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
@@ -60,7 +59,6 @@ pub(super) fn create(
     if !privileges::is_superuser(ddl.scope()) {
         return Err(super::creation_denied(name, "be superuser"));
     }
-    ddl.environment().require_version(Feature::SqlExtensions, &format!("extension \"{name}\""))?;
     let wanted = wanted_version(&control, create.version.as_deref())?;
     let versions = Versions::read(host, &control)?;
     let path = versions.installation_path(wanted).ok_or_else(|| {

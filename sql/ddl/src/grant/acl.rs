@@ -213,9 +213,8 @@ pub(crate) fn change_acl(
     if grant.is_grant {
         return Ok(letters.len());
     }
-    // An ACL written by Quorate's first release may contain a grant whose grantor has since lost
-    // the grant option. That grantor can no longer revoke the grant, so a REVOKE by the object's
-    // owner removes it.
+    // A stored ACL may contain a grant whose grantor has since lost the grant option. That grantor
+    // can no longer revoke the grant, so a REVOKE by the object's owner removes it.
     for entry in
         before.iter().filter(|entry| grantor == object.owner && grantees.contains(&entry.grantee))
     {

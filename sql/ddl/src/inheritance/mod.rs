@@ -11,7 +11,6 @@ pub(crate) mod restrictions;
 use std::sync::Arc;
 
 use catalog::{Relation, RelationKind};
-use protocol::Feature;
 use syntax::ast::{CreateTable, ObjectName};
 use types::{SqlResult, sqlstate};
 
@@ -43,7 +42,6 @@ fn link_parent(
     table: &mut Relation,
     name: &ObjectName,
 ) -> SqlResult<Arc<Relation>> {
-    ddl.environment().require_version(Feature::Inheritance, "table inheritance")?;
     let parent = lookup::resolve_relation_unlocated(ddl.scope(), name)?;
     let name = &parent.name;
     if parent.is_partitioned() {

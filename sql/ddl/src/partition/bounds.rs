@@ -11,7 +11,6 @@ use functions::type_catalog::{base_type, element_type};
 use functions::{TypeCatalog, TypeKind};
 use planner::bind::scope::Clause as BoundClause;
 use planner::expression::Expr as BoundExpr;
-use protocol::Feature;
 use syntax::ast::{self, Expr, PartitionBound, PartitionBy, PartitionValues};
 use types::{Datum, Oid, SqlResult, SqlType, sqlstate};
 
@@ -107,10 +106,6 @@ fn resolve_key(
         element.operator_class.as_ref().is_some_and(|class| class.name().ends_with("_pattern_ops"));
     let sort_key = crate::sort_keys::key_format(scope, collation.as_deref(), value_type)?
         .filter(|format| !format.is_deterministic || strategy != Strategy::Hash && !is_pattern);
-    if sort_key.is_some() {
-        let what = "a partition key with a collation that does not order by bytes";
-        scope.environment().require_version(Feature::SortKeys, what)?;
-    }
     let operator_class = element.operator_class.as_ref().map(dotted_name);
     let mut key = IndexColumn {
         key,
@@ -120,10 +115,7 @@ fn resolve_key(
         operator_class,
         sort_key,
     };
-    if strategy == Strategy::Hash
-        && scalar_type(scope.catalog(), ty) == types::oid::BPCHAR
-        && scope.environment().require_version(Feature::UnpaddedHashKeys, "this key").is_ok()
-    {
+    if strategy == Strategy::Hash && scalar_type(scope.catalog(), ty) == types::oid::BPCHAR {
         Partitioning::ignore_padding(&mut key);
     }
     Ok(key)

@@ -5,7 +5,6 @@ mod row_filter;
 
 use catalog::publications::{self, Operations, Publication};
 use catalog::{Catalog, Descriptor};
-use protocol::Feature;
 use syntax::ast::{
     AlterPublication, CreatePublication, ObjectReference, OptionItem, PublicationChange,
 };
@@ -25,7 +24,6 @@ pub(crate) fn create_publication(
     create: &CreatePublication,
 ) -> SqlResult<()> {
     ddl.effects_mut().set_tag("CREATE PUBLICATION");
-    ddl.environment().require_version(Feature::LogicalReplication, "CREATE PUBLICATION")?;
     require_create_in_database(ddl.catalog(), ddl.role())?;
     if create.all_tables {
         require_superuser(ddl.scope(), "create FOR ALL TABLES publication")?;

@@ -7,7 +7,6 @@ use catalog::publications::RowFilter;
 use catalog::{Generated, Relation};
 use functions::Volatility;
 use planner::bind::stored::BoundDefinition;
-use protocol::Feature;
 use syntax::ast::Expr;
 use types::{Oid, SqlError, SqlResult, oid, sqlstate};
 
@@ -80,7 +79,6 @@ pub(super) fn bind(
     via_root: bool,
     condition: &Expr,
 ) -> SqlResult<RowFilter> {
-    scope.environment().require_version(Feature::RowFilters, "a row filter in a publication")?;
     if table.is_partitioned() && !via_root {
         let message =
             format!("cannot use publication WHERE clause for relation \"{}\"", table.name);

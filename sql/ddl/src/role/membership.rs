@@ -189,7 +189,7 @@ pub(crate) fn remove_member(
     let Some(mut role) = ddl.catalog().role(member).map(|role| Role::clone(role)) else {
         return Ok(());
     };
-    // Quorate's first release could record a grantor that does not hold the ADMIN option. Any
+    // A stored membership may have a grantor that does not hold the ADMIN option. Any
     // administrator of the role may revoke such a membership.
     let is_match = |one: &Membership| {
         one.role == group

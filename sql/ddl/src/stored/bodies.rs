@@ -16,7 +16,7 @@ pub(crate) const USE_A_STRING: &str =
 /// statement's catalog already, because the body may call it.
 pub(crate) fn bind_new_body(ddl: &mut DdlContext<'_>, oid: Oid) -> SqlResult<()> {
     let routine = ddl.catalog().routine(oid).expect("the statement has stored the routine");
-    if routine.standard_body.is_none() || !stored::stores_trees(ddl.environment()) {
+    if routine.standard_body.is_none() {
         return Ok(());
     }
     let (mut routine, scope) = (Routine::clone(routine), ddl.scope());

@@ -27,6 +27,7 @@ pub fn stale_indexes(session: &dyn DdlEnvironment) -> Vec<StaleIndex> {
     for table in session.catalog().relations() {
         for index in &table.indexes {
             let reason = recorded_reindex_reason(table, index)
+                .or_else(|| layout_reason(table, index))
                 .or_else(|| stale_reason(&scope, table, index))
                 .or_else(|| collation_reason(session, table, index));
             stale.extend(reason.map(|reason| StaleIndex {
@@ -47,6 +48,12 @@ pub fn recorded_reindex_reason(table: &Relation, index: &Index) -> Option<String
     }
     let build = table.index_builds.iter().find(|build| build.index == index.oid)?;
     build.reindex_reason(!maps_text(table, index))
+}
+
+fn layout_reason(table: &Relation, index: &Index) -> Option<String> {
+    table
+        .awaits_rebuild(index)
+        .then(|| "queries do not use it until a background job has rebuilt it".to_owned())
 }
 
 fn expressions<'a>(table: &'a Relation, index: &Index) -> impl Iterator<Item = Stored<'a>> {
@@ -73,7 +80,7 @@ pub(crate) fn adopt_collations(
     table: &Arc<Relation>,
     index: &mut Index,
 ) -> bool {
-    if !super::inherits_collations(session) || collation_reason(session, table, index).is_none() {
+    if collation_reason(session, table, index).is_none() {
         return false;
     }
     let keys = index.columns.iter_mut().filter_map(|column| match &mut column.key {
@@ -126,8 +133,8 @@ fn maps_text(table: &Relation, index: &Index) -> bool {
     classes.any(|class| class.ends_with("trgm_ops")) || trees.any(|tree| tree.uses_unicode)
 }
 
-/// Whether this built-in function's results have changed since Quorate's first release, for at
-/// least some arguments.
+/// Whether an unbound index expression that calls this built-in function may have entries that
+/// differ from the function's results.
 fn has_changed(function: &FunctionDef) -> bool {
     const NAME_PARTS: [&str; 7] =
         ["regex", "to_ts", "tsquery", "ts_match", "ts_rank_cd", "ts_headline", "jsonb_path"];
@@ -169,7 +176,7 @@ fn expression_stale_reason(
     } else if !immutability::is_immutable(scope, bound) {
         return Some("its expression is not immutable; replace the index".to_owned());
     } else if bound.properties.converts_time_zone {
-        return Some("some results of AT TIME ZONE changed in this release".to_owned());
+        return Some("some results of AT TIME ZONE have changed since it was built".to_owned());
     } else if bound.properties.uses_ascii_locale {
         return Some("the collation C now changes the case of ASCII letters only".to_owned());
     }
@@ -187,7 +194,7 @@ fn expression_stale_reason(
         });
         match (overloads > 1, has_changed(function)) {
             (true, _) => Some(format!("another overload of {name} may have computed its entries")),
-            (_, true) => Some(format!("some results of {name} changed in this release")),
+            (_, true) => Some(format!("some results of {name} have changed since it was built")),
             (false, false) => None,
         }
     })

@@ -1,5 +1,5 @@
 //! Migrates stored definitions, such as views and defaults, from plain SQL text to bound trees, in
-//! which names are already resolved. Cluster version 1 stored only the text.
+//! which names are already resolved. The `migration` crate runs these functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,11 +76,11 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
             let context = context_of(own.as_deref().unwrap_or(session), &stored, Input::Migration);
             let migrated = limits::catch(|| {
                 let bound = context.text(stored.text)?;
-                // A body stays SQL text while older nodes could not decode its tree.
+                // A body stays SQL text while some node may be unable to decode its tree.
                 if stored::require_decodable(session, &bound).is_err() {
                     return Ok(stored.text.to_owned());
                 }
-                stored::checked_text(context, &bound, true)
+                stored::checked_text(context, &bound)
             });
             match migrated {
                 Ok(bound) => *text = bound,
@@ -101,8 +101,8 @@ pub fn migrate(session: &dyn DdlEnvironment, descriptors: &[Oid]) -> Migration {
 }
 
 /// Returns the `IndexBuild` records, which hold each index's Unicode version, for a table whose
-/// stored definitions are being migrated. Quorate's first release recorded no Unicode version. If
-/// an index depends on Unicode and has no recorded version, the current version is assumed.
+/// stored definitions are being migrated. If an index depends on Unicode and has no recorded
+/// version, the current version is assumed.
 fn migrated_builds(scope: &Scope<'_>, old: &Relation, new: &Relation) -> Vec<IndexBuild> {
     let builds = old.indexes.iter().map(|index| {
         let known = old.index_builds.iter().find(|build| build.index == index.oid).cloned();

@@ -1,8 +1,7 @@
 //! Binds the expressions and queries of DDL statements with the planner's binder, and stores the
 //! resulting trees.
 //!
-//! See [`catalog::bound`] for the format. Below cluster version 2, only SQL text generated from the
-//! tree is stored, and that text is bound again wherever a tree is needed.
+//! See [`catalog::bound`] for the format.
 
 pub(crate) mod bodies;
 pub(crate) mod expressions;
@@ -10,7 +9,6 @@ mod immutability;
 mod indexes;
 mod migration;
 pub(crate) mod refresh;
-pub(crate) mod system_objects;
 
 use catalog::bound::{self, Owner, Reference, Stored, Tree, Usage};
 use catalog::{Catalog, Descriptor, DescriptorChange, Relation};
@@ -60,16 +58,9 @@ pub(crate) fn oid_of(reference: &Reference) -> Option<Oid> {
 /// Encodes a definition, such as a view's query, for storage. This also parses and binds the SQL
 /// generated from the definition. A bug in SQL generation then fails this DDL statement, instead of
 /// every later use of the definition.
-pub(crate) fn checked_text(
-    context: Context<'_>,
-    bound: &BoundDefinition,
-    with_tree: bool,
-) -> SqlResult<String> {
+pub(crate) fn checked_text(context: Context<'_>, bound: &BoundDefinition) -> SqlResult<String> {
     let Context { catalog, owner, usage, .. } = context;
-    let text = match with_tree {
-        true => bound.tree.clone().encode(catalog, owner, usage)?,
-        false => bound.tree.to_portable_sql(catalog, owner)?,
-    };
+    let text = bound.tree.clone().encode(catalog, owner, usage)?;
     let again = Context { input: Input::Stored, ..context }.text(bound::sql(&text))?;
     let is_other_operator = |used: &Reference| {
         matches!(used, Reference::Operator(_)) && !bound.tree.references.contains(used)
@@ -94,33 +85,14 @@ pub(crate) fn require_decodable(
     environment: &dyn DdlEnvironment,
     bound: &BoundDefinition,
 ) -> SqlResult<()> {
-    system_objects::require_all(environment, bound)?;
-    if bound
-        .properties
-        .functions
-        .iter()
-        .any(|one| functions::extensions::is_citext_pattern(one.oid))
-    {
-        environment.require_version(
-            Feature::TextClassesOnCitext,
-            "this operator on citext in a stored definition",
-        )?;
+    if bound.properties.calls_replay {
+        environment
+            .require_version(Feature::GuardedReplay, "this function in a stored definition")?;
     }
     if bound.properties.has_newer_write {
         environment.require_version(Feature::BoundBodies, "this SQL in a stored definition")?;
     }
-    match bound.properties.has_newer_sql {
-        true => environment.require_version(Feature::NewerSql, "this SQL in a stored definition"),
-        false => Ok(()),
-    }
-}
-
-pub(crate) fn stores_trees(environment: &dyn DdlEnvironment) -> bool {
-    environment.require_version(Feature::BoundDefinitions, "bound definitions").is_ok()
-}
-
-fn inherits_collations(environment: &dyn DdlEnvironment) -> bool {
-    environment.require_version(Feature::InheritedCollations, "this expression").is_ok()
+    Ok(())
 }
 
 /// Runs `work` with a binder context whose catalog includes this statement's changes so far.
@@ -157,7 +129,7 @@ pub(crate) fn store(
 ) -> SqlResult<String> {
     require_decodable(scope.environment(), bound)?;
     scope.record_references(bound.tree.references.iter().filter_map(oid_of));
-    checked_text(context, bound, stores_trees(scope.environment()))
+    checked_text(context, bound)
 }
 
 pub(crate) fn bind(
@@ -169,9 +141,7 @@ pub(crate) fn bind(
     with_binder(scope, owner, usage, |context| {
         let bound = context.expression(expr)?;
         let mut text = store(scope, context, &bound)?;
-        if planner::bind::stored::has_stored_results(usage)
-            && inherits_collations(scope.environment())
-        {
+        if planner::bind::stored::has_stored_results(usage) {
             bound::set_inherits_collations(&mut text, true);
         }
         Ok((text, bound))

@@ -1,7 +1,7 @@
 //! The last step of a DDL statement, which brings stored SQL up to date. This step binds the SQL
 //! text that the statement stored in the catalog. It also regenerates other definitions, such as
-//! views, that name an object that the statement changed. With [`Feature::ConcurrentDdl`], it writes
-//! such a dependent only if its tree changes, or if it has no tree.
+//! views, that name an object that the statement changed. It writes such a dependent only if its
+//! tree changes, or if it has no tree.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,7 +9,6 @@ use catalog::bound::{self, Stored, Tree, Usage};
 use catalog::user_values::composite_fields;
 use catalog::{Catalog, Descriptor, DescriptorChange};
 use planner::bind::stored::{Context, Input};
-use protocol::Feature;
 use syntax::ast::{AlterEnumAction, AlterTableAction, Statement};
 use types::Oid;
 
@@ -36,11 +35,9 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         NameEffect::Renames => candidates.extend(affected_by_renames(ddl.catalog(), &written)),
     }
     let (mut changes, mut tables) = (Vec::new(), BTreeSet::new());
-    let allows_old_sql = ddl.environment().require_version(Feature::ConcurrentDdl, "").is_ok();
     for oid in candidates {
         // A temporary object falls back on its SQL when another session drops something that it uses.
-        let keeps_sql =
-            allows_old_sql && !written.contains(&oid) && !ddl.catalog().is_temporary(oid);
+        let keeps_sql = !written.contains(&oid) && !ddl.catalog().is_temporary(oid);
         let before = bound::stored_in(ddl.environment().catalog(), oid);
         let before: HashMap<&str, &Stored<'_>> = before.iter().map(|one| (one.text, one)).collect();
         let mut texts = Vec::new();
@@ -63,9 +60,7 @@ pub(crate) fn refresh_definitions(ddl: &mut DdlContext<'_>, statement: &Statemen
         for (place, text) in bound::texts_mut(&mut new).into_iter().zip(texts) {
             *place = text.unwrap_or_else(|| std::mem::take(place));
         }
-        if let (Descriptor::Relation(table), true) =
-            (&mut new, stored::stores_trees(ddl.environment()))
-        {
+        if let Descriptor::Relation(table) = &mut new {
             indexes::record_index_builds(ddl.scope(), table);
         }
         let has_new_builds = matches!(&new, Descriptor::Relation(table)
@@ -136,8 +131,7 @@ fn encode_new(scope: &Scope<'_>, stored: &Stored<'_>) -> Option<String> {
         let context = Context { input: Input::Migration, ..context };
         stored::store(scope, context, &context.text(stored.text)?)
     };
-    stored::stores_trees(scope.environment())
-        .then(|| stored::with_binder(scope, stored.owner, stored.usage, bind).ok())?
+    stored::with_binder(scope, stored.owner, stored.usage, bind).ok()
 }
 
 /// Regenerates the SQL text of a stored definition, such as a view, after the statement has changed

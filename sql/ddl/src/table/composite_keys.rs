@@ -32,7 +32,7 @@ struct UnenforcedKey {
     type_oid: Oid,
 }
 
-/// Fails if the statement has made such a key. One that an earlier release has stored stays usable,
+/// Fails if the statement has made such a key. One that is already stored stays usable,
 /// and is still inherited by new partitions.
 pub(crate) fn refuse_new_unenforced_keys(scope: &Scope<'_>) -> SqlResult<()> {
     let (before, catalog) = (scope.environment().catalog(), scope.catalog());

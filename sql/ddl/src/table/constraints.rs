@@ -54,7 +54,7 @@ pub(crate) fn add_constraint(
                 let column = column.number;
                 ddl.effects_mut().schedule(RowWork::ValidateNotNull { table: table.oid, column });
             }
-            super::not_null::name_table_constraint(ddl.scope(), table, constraint);
+            super::not_null::name_table_constraint(table, constraint);
             Ok(())
         }
         ast::ConstraintKind::Exclude(exclude) => {
@@ -337,7 +337,7 @@ pub(crate) fn add_index(
         return Ok(oid);
     }
     index.number = table_ids::allocate_index_id(ddl, table)?;
-    crate::vector_index::choose_layout(ddl.scope(), &mut index);
+    index.quantize();
     table.indexes.push(index);
     // Schedule the index build, unless a table rewrite is already scheduled, which builds all
     // indexes.

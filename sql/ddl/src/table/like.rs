@@ -99,7 +99,7 @@ pub(crate) fn copy_columns(
         }
     }
     if includes(like, "indexes") {
-        for index in &source.indexes {
+        for index in source.indexes.iter().filter(|index| index.replaced_oid().is_none()) {
             let mut index = index.clone();
             for column in &mut index.columns {
                 if let IndexKey::Column(number) = &mut column.key {

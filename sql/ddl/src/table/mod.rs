@@ -96,7 +96,7 @@ pub(crate) fn create_table(ddl: &mut DdlContext<'_>, create: &CreateTable) -> Sq
     }
     for element in &create.elements {
         if let TableElement::Column(definition) = element {
-            not_null::name_column_constraint(ddl.scope(), &mut table, definition);
+            not_null::name_column_constraint(&mut table, definition);
         }
     }
     if let Some(by) = &create.partition_by {

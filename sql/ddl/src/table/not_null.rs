@@ -5,25 +5,17 @@
 //! a name that was declared in a table constraint. `pg_constraint` does not list them.
 
 use catalog::{Column, NotNullName, Relation};
-use protocol::Feature;
 use syntax::ast::{self, AlterColumnAction, AlterTableAction, ColumnSelector, ConstraintKind};
 use types::{SqlResult, sqlstate};
 
-use crate::context::{DdlContext, Rows, Scope};
+use crate::context::{DdlContext, Rows};
 use crate::errors::{error, undefined_constraint};
 use crate::names;
 
-/// Records a name, unless the column's constraint has one or the cluster cannot store names yet.
-fn record(
-    scope: &Scope<'_>,
-    table: &mut Relation,
-    column: &str,
-    name: &str,
-    is_table_constraint: bool,
-) {
+/// Records a name, unless the column's constraint has one.
+fn record(table: &mut Relation, column: &str, name: &str, is_table_constraint: bool) {
     if let Some(column) = table.column(column).map(|column| column.number)
         && table.not_null_names.iter().all(|known| known.column != column)
-        && scope.environment().require_version(Feature::NotNullNames, "").is_ok()
     {
         table.not_null_names.push(NotNullName {
             column,
@@ -33,27 +25,19 @@ fn record(
     }
 }
 
-pub(crate) fn name_column_constraint(
-    scope: &Scope<'_>,
-    table: &mut Relation,
-    definition: &ast::ColumnDefinition,
-) {
+pub(crate) fn name_column_constraint(table: &mut Relation, definition: &ast::ColumnDefinition) {
     for constraint in &definition.constraints {
         if let (ConstraintKind::NotNull { .. }, Some(name)) = (&constraint.kind, &constraint.name) {
-            record(scope, table, &definition.name, name, false);
+            record(table, &definition.name, name, false);
         }
     }
 }
 
-pub(crate) fn name_table_constraint(
-    scope: &Scope<'_>,
-    table: &mut Relation,
-    constraint: &ast::Constraint,
-) {
+pub(crate) fn name_table_constraint(table: &mut Relation, constraint: &ast::Constraint) {
     if let (ConstraintKind::NotNull { column: Some(column) }, Some(name)) =
         (&constraint.kind, &constraint.name)
     {
-        record(scope, table, column, name, true);
+        record(table, column, name, true);
     }
 }
 
@@ -104,7 +88,6 @@ pub(crate) fn rename(
             format!("constraint \"{new}\" for relation \"{}\" already exists", table.name);
         return Err(error(sqlstate::DUPLICATE_OBJECT, message));
     }
-    ddl.environment().require_version(Feature::NotNullNames, "a named NOT NULL constraint")?;
     let named =
         NotNullName { column: column.number, name: new.to_owned(), is_table_constraint: true };
     ddl.effects_mut().record_schema_change(table.oid, Rows::Unaffected);

@@ -1,7 +1,6 @@
 //! Typed tables (`CREATE TABLE … OF type`), whose columns follow a composite type.
 
 use catalog::{Catalog, Column, Relation, UserTypeKind};
-use protocol::Feature;
 use syntax::ast::{
     AlterColumnAction, AlterTable, AlterTableAction, ColumnSelector, DropBehavior, Identifier,
     ObjectName, TypeName,
@@ -65,7 +64,6 @@ pub(crate) fn resolve_table_type(
     scope: &Scope<'_>,
     name: &TypeName,
 ) -> SqlResult<(Oid, Vec<Column>)> {
-    scope.environment().require_version(Feature::TypedTables, "a typed table")?;
     let oid = type_names::resolve_type(scope, &mut name.clone()).map_err(without_position)?.oid;
     type_names::require_usage(scope, oid)?;
     match composite_columns(scope.catalog(), oid) {

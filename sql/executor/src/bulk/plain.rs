@@ -129,8 +129,7 @@ pub struct PlainTable {
     indexes: Vec<PlainIndex>,
     not_null: Vec<usize>,
     stamp: u32,
-    /// Set if large values are stored apart.
-    codec: Option<Arc<RowCodec>>,
+    codec: Arc<RowCodec>,
     key: Vec<u8>,
     row: Vec<u8>,
     separated: Separated,
@@ -170,7 +169,7 @@ impl PlainTable {
             key: codec.row_prefix().to_vec(),
             row: Vec::new(),
             separated: Separated::default(),
-            codec: env.stores_large_values_apart().then_some(codec),
+            codec,
         }))
     }
 
@@ -201,11 +200,9 @@ impl PlainTable {
         for index in &mut self.indexes {
             index.encode(&view, &self.key)?;
         }
-        if let Some(codec) = &self.codec {
-            self.separated = Separated::of(codec, &self.key, &self.row).ok()?;
-            if !self.separated.references.is_empty() {
-                self.row = view.with_references(&self.separated.references).ok()?;
-            }
+        self.separated = Separated::of(&self.codec, &self.key, &self.row).ok()?;
+        if !self.separated.references.is_empty() {
+            self.row = view.with_references(&self.separated.references).ok()?;
         }
         (self.key.len() <= MAXIMUM_ENCODED_KEY_BYTES).then_some(())
     }

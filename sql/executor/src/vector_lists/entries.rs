@@ -4,9 +4,9 @@
 //! entry  suffix length (2 bytes) ‖ suffix ‖ code length (2 bytes) ‖ code
 //! ```
 //!
-//! The suffix identifies the row, and the [code](vectors::codes) is its quantized vector. In an index
-//! that was built before cluster version 4, an entry ends after the suffix. NULL has no entry, and
-//! neither has a zero vector in an index for the cosine distance.
+//! The suffix identifies the row, and the [code](vectors::codes) is its quantized vector. In the
+//! layout [`VectorLayout::KeysOnly`], which is written but never read, an entry ends after the suffix.
+//! NULL has no entry, and neither has a zero vector in an index for the cosine distance.
 
 use std::sync::Arc;
 
@@ -24,7 +24,6 @@ const SPARSE_ELEMENTS_MAX: usize = 1_000;
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub suffix: &'a [u8],
-    /// Empty if the index stores none.
     pub code: &'a [u8],
     /// The whole entry.
     pub bytes: &'a [u8],
@@ -36,7 +35,7 @@ impl<'a> Entry<'a> {
     pub fn take(rest: &mut &'a [u8]) -> SqlResult<Entry<'a>> {
         let whole = *rest;
         let suffix = take_part(rest)?;
-        let code = if rest.is_empty() { &[][..] } else { take_part(rest)? };
+        let code = take_part(rest)?;
         Ok(Entry { suffix, code, bytes: &whole[..whole.len() - rest.len()] })
     }
 

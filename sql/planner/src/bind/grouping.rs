@@ -344,8 +344,8 @@ pub(super) fn add_aggregation(
             if known || !input.makes(id) {
                 continue;
             }
-            // A subquery's columns have no primary key. Releases up to 0.3.0 assumed that of the
-            // table, and the definitions that they stored keep doing so.
+            // A subquery's columns have no primary key. A stored definition may rely on that of the
+            // table, so it gets that key.
             let is_of_table = !binder.columns.derived.contains(&id) || binder.origin.is_stored();
             if is_of_table && depends_on_keys(binder.catalog, &binder.columns, id, &keys, &sets) {
                 note_functional_dependency(binder, id);

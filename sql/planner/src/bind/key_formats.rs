@@ -31,8 +31,8 @@ pub(super) fn text_format(catalog: &dyn CatalogView, collation: Oid) -> Option<K
 
 /// The collation that a domain or a field of a composite type declares, by its stored name.
 ///
-/// It is ignored if both it and the database order by bytes. Indexes from before cluster version 4
-/// depend on that, because the collation `C` also changes the results of `lower` and `upper`.
+/// It is ignored if both it and the database order by bytes. Stored indexes depend on that,
+/// because the collation `C` also changes the results of `lower` and `upper`.
 pub(super) fn declared_collation(catalog: &dyn CatalogView, stored: &str) -> Collation {
     let matters = |own: &Oid| has_language_order(catalog) || text_format(catalog, *own).is_some();
     collations::by_name(stored).filter(matters).map_or(Collation::Default, Collation::Implicit)

@@ -1,16 +1,15 @@
-//! Keeps the meaning of the stored expressions that are older than cluster version 5.
+//! Keeps the meaning of the stored expressions that ignore collations.
 //!
-//! Up to release 0.4.0, a user-defined function ignored the collations of its arguments and
-//! variables, and a comparison of records those of the fields. Index entries, stored generated values
-//! and the partition of each row were computed that way. So such an expression goes on ignoring them,
-//! unless its tree has [`Reference::InheritedCollations`](bound::Reference::InheritedCollations).
+//! Unless its tree has [`Reference::InheritedCollations`](bound::Reference::InheritedCollations),
+//! an expression's stored results were computed without collations for the arguments and variables
+//! of user-defined functions, and for the fields of compared records. These results are index
+//! entries, generated values and the partition of each row. So it goes on ignoring them.
 //!
 //! Only the parts whose result may differ are rewritten. A rewritten part no longer equals the same
 //! text in a query, so the planner neither searches the index by it nor prunes partitions.
 //!
-//! Both releases thus compute the same values during an upgrade and after a rollback. Only listing
-//! such objects would leave queries wrong until an operator acts. Recomputing them at finalization
-//! could fail on a unique key or a missing partition.
+//! Only listing such objects would leave queries wrong until an operator acts. Recomputing their
+//! results could fail on a unique key or a missing partition.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +35,7 @@ pub(crate) fn keep_meaning(catalog: &dyn CatalogView, text: &str, expr: &mut Exp
     !bound::inherits_collations(text) && ignore_collations(catalog, expr)
 }
 
-/// Rewrites the parts of `expr` that may have had another result in release 0.4.0. Returns whether
+/// Rewrites the parts of `expr` that may have another result without collations. Returns whether
 /// there are any.
 pub(super) fn ignore_collations(catalog: &dyn CatalogView, expr: &mut Expr) -> bool {
     limits::check();

@@ -106,8 +106,7 @@ pub(super) fn bind_table_function(
         shown.push(id);
     }
     // If the function has a single result column, also make it available as `alias.alias`, even if
-    // the column is composite or has its own name. Views stored by earlier releases refer to it
-    // that way.
+    // the column is composite or has its own name. Stored views may refer to it that way.
     if let [only] = returned[..returned.len() - usize::from(function.with_ordinality)] {
         let column = ScopeColumn { name: name.clone(), expr: binder.columns.column(only) };
         binder.scopes.current().unlisted.push((name.clone(), column));

@@ -56,10 +56,10 @@ pub(super) fn add_text_cast(binder: &mut Binder<'_>, mut call: Call) -> SqlResul
     Ok(call)
 }
 
-/// Removes the added casts of `inet` values from an expression whose results are stored. Only
-/// one from release 0.5.0 or earlier has them, because a later one stores its casts. Its existing index
-/// entries and generated values have no netmask for a single host. No other type whose cast changes the
-/// text can be concatenated in such an expression.
+/// Removes the added casts of `inet` values from an expression whose results are stored. Casts
+/// are added only if the stored form has none. The index entries and generated values of such an
+/// expression have no netmask for a single host. No other type whose cast changes the text can be
+/// concatenated in it.
 pub(super) fn remove_address_casts(catalog: &dyn CatalogView, expr: &mut Expr) {
     limits::check();
     walk::children_mut(expr, &mut |child| remove_address_casts(catalog, child));

@@ -25,8 +25,6 @@ const DEFAULT_LISTS: f64 = 100.0;
 /// of a sequential page read.
 const FETCHED_ROW: f64 = 0.3;
 const SCORED_ENTRY: f64 = 0.004;
-/// The cost of each entry of an index that has no quantized vectors.
-const KEY_ONLY_ENTRY: f64 = 0.08;
 
 /// The LIMIT above the tree that is being planned.
 #[derive(Clone, Copy)]
@@ -117,7 +115,10 @@ fn query_argument(
     let (index, Expr::Call(call)) = (&table.relation.indexes[position], distance) else {
         return None;
     };
-    if index.state != IndexState::Valid || index.vector_class()?.function != call.function.oid {
+    if index.state != IndexState::Valid
+        || index.vector_layout()? == VectorLayout::KeysOnly
+        || index.vector_class()?.function != call.function.oid
+    {
         return None;
     }
     let shape = index_shape(planner, table, position)?;
@@ -135,20 +136,17 @@ fn query_argument(
 fn startup_cost(planner: &Planner<'_>, index: &Index, probes: Probes, rows: f64) -> f64 {
     let option = index.options.iter().find(|(name, _)| name == "lists");
     let asked = option.and_then(|(_, value)| value.parse().ok()).unwrap_or(DEFAULT_LISTS);
-    let layout = index.vector_layout();
-    let lists = match (layout, probes) {
-        (Some(VectorLayout::Growing), _) => (2.0 * rows.sqrt()).min(rows / 128.0),
-        (_, Probes::Factor(_)) => rows.sqrt(),
-        (_, Probes::Lists(_)) => asked.min(rows),
+    let lists = match probes {
+        Probes::Factor(_) => (2.0 * rows.sqrt()).min(rows / 128.0),
+        Probes::Lists(_) => asked.min(rows),
     };
     let lists = lists.max(1.0);
-    let (read, entry) = match layout {
-        Some(VectorLayout::Growing) => (probes.patience(lists as usize), SCORED_ENTRY),
-        Some(VectorLayout::Fixed) => (probes.least(lists as usize), SCORED_ENTRY),
-        Some(VectorLayout::KeysOnly) | None => (probes.least(lists as usize), KEY_ONLY_ENTRY),
+    let read = match probes {
+        Probes::Factor(_) => probes.patience(lists as usize),
+        Probes::Lists(_) => probes.least(lists as usize),
     };
     let settings = &planner.settings;
     lists * settings.cpu_operator
-        + lists.min(read as f64) * (settings.round_trip + rows / lists * entry)
+        + lists.min(read as f64) * (settings.round_trip + rows / lists * SCORED_ENTRY)
         + if settings.index_scan { 0.0 } else { DISABLED }
 }

@@ -10,6 +10,7 @@ use tokio_postgres::{Client, Error, SimpleQueryMessage};
 use super::path;
 use crate::connect::{config, connect_as, rows, sqlstate};
 use crate::server::Server;
+use crate::wait::poll_async;
 
 const UNTIL_LIMIT: Duration = Duration::from_secs(120);
 /// The pause between two checks while a script waits for a condition. It is short, because the
@@ -110,8 +111,24 @@ pub async fn transcript(server: &Server, name: &str) -> String {
     lines.join("\n") + "\n"
 }
 
+/// Returns true if no vector index of the database awaits its rebuild, or on a standby.
+pub const ARE_REBUILT: &str = "select count(*) = 0 or pg_is_in_recovery() from sys.stale_indexes
+    where reason like '%background job%'";
+
 /// Runs `NAME-use.sql` for each name, and panics unless the answers are those in `NAME-use.out`.
 pub async fn assert_answers(server: &Server, names: &[&str]) {
+    // These scripts list the indexes of tables with vector indexes, and a rebuild adds one.
+    for (script, database) in [("objects", "postgres"), ("options", "options")] {
+        if !names.contains(&script) {
+            continue;
+        }
+        let client = connect_as(server, config(server).dbname(database)).await;
+        let client = client.expect("the database accepts connections");
+        let is_rebuilt = poll_async(UNTIL_LIMIT, || async {
+            (rows(&client, ARE_REBUILT).await == ["t"]).then_some(())
+        });
+        assert!(is_rebuilt.await.is_some(), "{}", server.log());
+    }
     for name in names {
         let expected = std::fs::read_to_string(path(&format!("{name}-use.out")));
         let expected = expected.expect("the answers are recorded");

@@ -15,6 +15,7 @@ mod release_0_3_0;
 mod release_0_4_0;
 mod release_0_5_0;
 mod release_0_6_0;
+mod vector_indexes;
 
 use tests::Server;
 use tests::command::assert_intact;

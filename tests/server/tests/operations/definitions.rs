@@ -1,7 +1,6 @@
-//! Tests catalog definitions that the first release stored as SQL text, both before and after their
-//! migration to the current format.
+//! Tests catalog definitions that are stored as SQL text, and the job that binds them.
 
-use tests::command::{self, assert_intact};
+use tests::command::assert_intact;
 use tests::connect::{config, connect, connect_as, failure, rows};
 use tests::wait::poll;
 use tests::{Options, Server, golden};
@@ -11,15 +10,14 @@ use crate::LIMIT;
 const STALE: &str = "SELECT index_name FROM sys.stale_indexes ORDER BY 1";
 const UNBOUND: &str = "SELECT DISTINCT adbin::text NOT LIKE '/*bound:%' FROM pg_attrdef";
 
-fn migrate(server: &Server) {
-    let finished = command::run(&server.data_directory(), &["cluster", "finalize"]);
-    assert_eq!(finished.code, Some(0), "{finished:?}");
+fn wait_for_migration(server: &Server) {
     let logged = poll(LIMIT, || server.log().contains("needs REINDEX").then_some(()));
     assert!(logged.is_some(), "{}", server.log());
 }
 
+/// The job first runs a second after the start. The answers are the same if it comes first.
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_before_upgrade_finalization_stores_definitions_only_as_sql_text() {
+async fn ddl_changes_definitions_that_are_stored_as_sql_text() {
     let server = golden::open("format-3-definitions", Options::default());
     let client = connect(&server).await;
     let ddl = "ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet';
@@ -41,14 +39,13 @@ async fn ddl_before_upgrade_finalization_stores_definitions_only_as_sql_text() {
     assert_eq!(rows(&client, check).await, ["CHECK ((m <> 'tense'::mood))"]);
     assert_eq!(failure(&client, "DROP FUNCTION mass").await, "2BP01");
     assert_eq!(rows(&client, STALE).await, ["by_overload", "by_zone"]);
-    assert_eq!(rows(&client, UNBOUND).await, ["t"]);
 }
 
 /// Indexes that need a REINDEX afterwards are reported as stale.
 #[tokio::test(flavor = "multi_thread")]
-async fn upgrade_finalization_migrates_definitions_stored_as_sql_text() {
+async fn job_binds_definitions_stored_as_sql_text() {
     let mut server = golden::open("format-3-definitions", Options::default());
-    migrate(&server);
+    wait_for_migration(&server);
     assert!(server.log().contains("cannot bind a definition"), "the broken view is logged");
     server.kill();
     server.restart();

@@ -272,16 +272,10 @@ async fn collations_reach_functions_triggers_and_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expressions_from_before_version_5_keep_their_meaning_and_hide_no_rows() {
-    let deployment = tests::golden::Deployment::unpack("0.4.0-node", &[]);
-    let [server] = deployment.open(["node"]);
-    let client = new_database(&server, "older", "template template0").await;
-    let script = include_str!("collations/upgrade.txt");
-    let (before, after) = script.split_once("-- FINALIZE").expect("the script has two parts");
-    check_script(&client, before).await;
-    deployment.run(&server, &["cluster", "finalize"]);
-    check_script(&client, after).await;
-    let checked = deployment.command(&server, &["check", "--database", "older"]);
+async fn stored_expressions_that_ignore_collations_keep_their_meaning_and_hide_no_rows() {
+    let server = tests::golden::open("format-7-collations", Options::default());
+    check_script(&connect(&server).await, include_str!("collations/upgrade.txt")).await;
+    let checked = tests::command::run(&server.data_directory(), &["check"]);
     let report = format!("{checked:?}");
     assert_eq!(checked.code, Some(0), "{report}");
     for object in ["partition key of public.p", "column public.g.argument", "column public.g.added"]

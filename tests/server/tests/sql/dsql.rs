@@ -37,39 +37,3 @@ async fn jobs_and_sessions_are_reported_as_in_dsql() {
     assert_eq!(rows(&client, session).await, own);
     assert_ne!(rows(&connect(&server).await, session).await, own);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn definitions_use_new_system_objects_only_after_finalization() {
-    let deployment = tests::golden::Deployment::unpack("0.4.0-node", &[]);
-    let [server] = deployment.open(["node"]);
-    let client = connect(&server).await;
-    rows(&client, "create schema gated; set search_path = gated").await;
-    rows(
-        &client,
-        "create view older as select a.state from sys.jobs a join sys.jobs b using (job_id)",
-    )
-    .await;
-    let newer = [
-        "create view a as select * from sys.jobs",
-        "create view b as select (j).status from sys.jobs j",
-        "create view c as select 1 from sys.jobs a join sys.jobs b using (object_id)",
-        "create view d as select status from sys.jobs cross join (select) s",
-        "create view e as select count(*) from sys.iam_pg_role_mappings",
-        "create view f as select null::sys.iam_pg_role_mappings is null",
-        "create view g as select name from pg_ls_waldir()",
-        "create table h (m sys.iam_pg_role_mappings[])",
-        "create table i (r regclass default 'sys.iam_pg_role_mappings')",
-        "create table j (v int default sys.dsql_major_version())",
-        "create view k as select cause from sys.conflicts",
-        "create view l as select count(*) from sys.statements",
-        "create view m as select round_trip_ms from sys.nodes",
-    ];
-    for sql in newer {
-        let error = client.batch_execute(sql).await.expect_err(sql);
-        assert!(format!("{error:?}").contains("cluster version 5"), "{sql}: {error:?}");
-    }
-    deployment.run(&server, &["cluster", "finalize"]);
-    for sql in newer {
-        rows(&client, sql).await;
-    }
-}

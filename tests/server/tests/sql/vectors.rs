@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
-use tests::command::{self, assert_intact};
+use tests::command::assert_intact;
 use tests::connect::{connect, failure, rows};
 use tests::wait::poll_async;
 use tests::{Options, Server};
@@ -323,56 +322,19 @@ async fn hnsw_index_among_many_is_maintained_after_its_writer_has_stopped() {
     wait_for_lists(&client, 3000).await;
 }
 
-/// The index is created on an empty table, and stores no quantized vectors.
+/// PostgreSQL refuses both bodies, but stored functions may have them.
 #[tokio::test]
-async fn hnsw_index_of_cluster_version_3_is_retrained_as_it_grows_and_converted_by_reindex() {
-    let mut server = Server::start(Options::default());
-    server.kill();
-    let path = server.data_directory().join("quorate.json");
-    let mut marker: Value =
-        serde_json::from_slice(&std::fs::read(&path).expect("there")).expect("JSON");
-    (marker["format"], marker["cluster_version"]) = (6.into(), 3.into());
-    std::fs::write(&path, marker.to_string()).expect("writable");
-    server.restart();
+async fn function_bodies_may_pass_untyped_vectors_and_name_later_variables_in_cursors() {
+    let server = Server::start(Options::default());
     let client = connect(&server).await;
-    let (table, load) = CLUSTERS.split_once(';').expect("two statements");
-    run(&client, &format!("{table}; create index near on c using hnsw (e vector_l2_ops)")).await;
-    run(&client, &format!("{load} analyze c")).await;
-    wait_for_lists(&client, 3000).await;
-    assert!(recall(&client, "<->").await >= 90);
-    // These updates and deletes leave entries in the vector index that no longer match a row.
-    run(&client, "update c set e = '[900,9,9,9,9,9]' where id = 1; update c set e = null where id = 2; delete from c where id = 3").await;
-    let moved = "select id from c order by e <-> '[900,9,9,9,9,9]' limit 1";
-    let all = "select count(*), count(distinct id) from (select id from c order by e <-> '[1,1,1,1,1,1]' limit 9999) n";
-    run(&client, "set enable_seqscan = off").await;
-    assert_eq!(rows(&client, moved).await, ["1"]);
-    assert_eq!(rows(&client, all).await, ["3001|3001"]);
-    assert_intact(&server);
-    // Triple the table with vectors that are far from the existing ones, so that the index must
-    // compute new cluster centroids.
-    run(&client, "insert into c select id + 10000 * n, kind, e + array[0, 0, 0, 0, 0, 200 * n]::vector from c, generate_series(1, 2) n; analyze c").await;
-    wait_for_lists(&client, 9000).await;
-    assert_eq!(rows(&client, moved).await, ["1"]);
-    assert_eq!(rows(&client, all).await, ["9003|9003"]);
-    assert_intact(&server);
-    let newer = [
-        "create table h (e halfvec(2)[])",
-        "create table s as select e::sparsevec from c limit 1",
-        "create index on c using hnsw ((subvector(e, 1, 2)::vector(2)) vector_l2_ops)",
-        "create table b (e bit(3)); create index on b using hnsw (e bit_hamming_ops)",
-    ];
-    for sql in newer {
-        assert_eq!(failure(&client, sql).await, "55000", "{sql}");
-    }
-    let finalized = command::run(&server.data_directory(), &["cluster", "finalize"]);
-    assert_eq!(finalized.code, Some(0), "{finalized:?}");
-    assert_eq!(rows(&client, moved).await, ["1"]);
-    let size = "select table_len from pgstattuple('near')";
-    run(&client, "create extension pgstattuple").await;
-    let before: u64 = rows(&client, size).await[0].parse().expect("a size");
-    run(&client, &format!("{}; reindex index near", newer[0])).await;
-    assert!(rows(&client, size).await[0].parse::<u64>().expect("a size") > 2 * before);
-    assert_eq!(rows(&client, moved).await, ["1"]);
+    let functions = "create extension vector;
+        create function untyped() returns float8 language plpgsql as $$
+            begin return l2_distance('[0,0]', '[3,4]'); end $$;
+        create function later() returns int language plpgsql as $$
+            declare c cursor for select n; n int := 7; found_value int;
+            begin open c; fetch c into found_value; return found_value; end $$";
+    run(&client, functions).await;
+    assert_eq!(rows(&client, "select untyped(), later()").await, ["5|7"]);
 }
 
 #[tokio::test]

@@ -33,8 +33,8 @@ pub(super) enum Naming {
     /// was stored.
     Pinned,
     /// User-defined functions and operators are named with their schema, and the binder resolves
-    /// overloads again. This naming is used to store definitions in the format of cluster version
-    /// 1, and to bind an expression again after a column's type has changed.
+    /// overloads again. This naming is used for unbound definitions, and to bind an expression
+    /// again after a column's type has changed.
     Portable,
 }
 

@@ -1,6 +1,5 @@
-//! Views and expressions are stored both as a bound (name-resolved) tree and as SQL text, which
-//! older nodes parse. These tests check that converting the tree back to syntax gives the same
-//! result as parsing the text.
+//! Views and expressions are stored both as a bound (name-resolved) tree and as SQL text. These
+//! tests check that converting the tree back to syntax gives the same result as parsing the text.
 
 use catalog::Catalog;
 use catalog::bound::{self, Owner, Stored, Tree, Usage};

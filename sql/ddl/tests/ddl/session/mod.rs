@@ -8,6 +8,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use catalog::bound;
 use catalog::{
     BOOTSTRAP_ROLE, Catalog, ConstraintKind, Descriptor, DescriptorChange, IndexKey, PUBLIC,
     Relation, UserType, UserTypeKind, bootstrap_descriptors,
@@ -196,12 +197,8 @@ impl DdlEnvironment for Session {
         Vec::new()
     }
 
-    /// The scripts show the stored SQL, which renames keep current only without `ConcurrentDdl`.
-    fn require_version(&self, feature: protocol::Feature, subject: &str) -> SqlResult<()> {
-        match feature == protocol::Feature::ConcurrentDdl {
-            true => Err(types::SqlError::new(types::sqlstate::FEATURE_NOT_SUPPORTED, subject)),
-            false => Ok(()),
-        }
+    fn require_version(&self, _feature: protocol::Feature, _subject: &str) -> SqlResult<()> {
+        Ok(())
     }
 
     fn query(&self, _sql: &str) -> SqlResult<Vec<types::Row>> {
@@ -418,7 +415,21 @@ impl Session {
         format!(" [{}]", items.join(" "))
     }
 
+    /// The relation with the SQL that its trees give now. A rename leaves the stored SQL as it is.
+    fn with_current_sql(&self, relation: &Relation) -> Relation {
+        let mut descriptor = Descriptor::Relation(Box::new(relation.clone()));
+        let stored = bound::stored_in_relation(relation);
+        for (stored, text) in stored.into_iter().zip(bound::texts_mut(&mut descriptor)) {
+            if let Some(tree) = bound::Tree::decode(stored.text) {
+                *text = tree.encode(&self.catalog, stored.owner, stored.usage).expect("it lowers");
+            }
+        }
+        let Descriptor::Relation(relation) = descriptor else { unreachable!() };
+        *relation
+    }
+
     fn relation_text(&self, relation: &Relation) -> String {
+        let relation = &self.with_current_sql(relation);
         let mut text = String::new();
         let _ = writeln!(
             text,

@@ -79,8 +79,7 @@ impl TableWriter<'_> {
             kept.iter().for_each(|(column, _)| others[*column] = Datum::Null);
             self.codec.stamped_value(&others, self.stamp)?
         };
-        let may_separate = inline.len() > INLINE_BYTES_MAX && self.env.stores_large_values_apart();
-        let mut new = match key.filter(|_| may_separate) {
+        let mut new = match key.filter(|_| inline.len() > INLINE_BYTES_MAX) {
             Some(key) => Separated::of(&self.codec, key, &inline)?,
             None => Separated::default(),
         };

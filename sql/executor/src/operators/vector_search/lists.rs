@@ -16,7 +16,6 @@ use crate::memory::Reservation;
 use crate::operators::parallel_scan::boxed;
 use crate::rows::RowCodec;
 use crate::vector_lists::entries::Entry;
-use crate::vector_lists::generations::{State, state_key};
 use crate::vector_lists::growing::lists_prefix;
 use crate::vector_lists::{Lists, list_range, request};
 
@@ -55,35 +54,27 @@ impl ListReader {
         let query = as_vector(query).and_then(|vector| Prepared::new(class.metric, vector));
         let Some(query) = query else { return Ok(None) };
         let point = point(class.metric, &query.code());
-        let (mut prefixes, mut least) = (Vec::<Vec<u8>>::new(), 0);
+        let mut prefixes: Vec<Vec<u8>> = Vec::new();
         let mut lists: Vec<(f32, usize, u32)> = Vec::new();
         let mut add = |prefix: &[u8], set: &Lists| {
             let distances = set.distances(&point).into_iter();
             lists.extend(distances.map(|(distance, list)| (distance, prefixes.len(), list)));
             prefixes.push(prefix.to_vec());
-            least += probes.least(set.count());
         };
         let start = prefix(codec.relation().table_id, index.number);
-        if layout == VectorLayout::Growing {
-            add(&start, &Lists::one(class));
-            add(&lists_prefix(&start), &*context.env().growing_lists(codec, position)?);
-        } else {
-            let own = context.env().vector_lists(codec, position)?;
-            add(&start, &own);
-            if own.is_untrained()
-                && let Some(state) = context.get(&state_key(&start))?
-            {
-                let read = |request| context.scan(request);
-                for generation in State::decode(&state)?.generations(class, &start, read)? {
-                    add(&generation.prefix, &generation.lists);
-                }
+        match layout {
+            VectorLayout::Growing => {
+                add(&start, &Lists::one(class));
+                add(&lists_prefix(&start), &*context.env().growing_lists(codec, position)?);
             }
+            VectorLayout::Fixed => add(&start, &*context.env().vector_lists(codec, position)?),
+            VectorLayout::KeysOnly => return Err(internal("the vector index cannot be searched")),
         }
         // The pending list is first, whatever the other distances are.
         lists.sort_unstable_by_key(|one| (one.1 > 0, Rank::of_number(one.0.into())));
         let (patience, is_adaptive) =
             (probes.patience(lists.len()), layout == VectorLayout::Growing);
-        let least = if is_adaptive { 2 + patience } else { least };
+        let least = probes.least(lists.len());
         let (read, useful) = (0, 0);
         Ok(Some(ListReader { query, prefixes, lists, read, least, patience, is_adaptive, useful }))
     }

@@ -197,10 +197,6 @@ impl Environment for MemoryEnv {
         None
     }
 
-    fn stores_large_values_apart(&self) -> bool {
-        false
-    }
-
     fn written_by_statement(&self, key: &[u8]) -> bool {
         self.statement.lock().contains_key(key)
     }

@@ -131,7 +131,7 @@ fn build_range_value(builder: &mut Builder<'_>, range: &Range) -> SqlResult<Valu
 }
 
 fn build_object_value(builder: &mut Builder<'_>, ty: Oid, object: Oid) -> SqlResult<Value> {
-    builder.properties.named_objects.insert(object);
+    builder.properties.calls_replay |= functions::extensions::replays_lost_commits(object);
     if object >= oid::FIRST_USER_OID {
         builder.references.insert(match ty {
             oid::REGCLASS => Reference::Relation(object),

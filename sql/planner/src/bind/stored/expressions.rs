@@ -276,7 +276,6 @@ fn build_indirection(builder: &mut Builder<'_>, indirection: &ast::Indirection) 
     let catalog = builder.context.catalog;
     let is_array = element_type(catalog, base_type(catalog, base.ty.oid)) != 0;
     let is_point = base_type(catalog, base.ty.oid) == oid::POINT;
-    builder.properties.has_newer_sql |= is_point;
     let index =
         if is_array || is_point || base.ty.oid == oid::NAME { oid::INT4 } else { oid::TEXT };
     let mut subscripts = Vec::new();

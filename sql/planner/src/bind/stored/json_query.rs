@@ -21,7 +21,6 @@ pub(super) fn build_json_function(
     builder: &mut Builder<'_>,
     json: &ast::JsonExpr,
 ) -> SqlResult<Typed> {
-    builder.properties.has_newer_sql = true;
     let document = builder.each(&json.arguments, build_input)?.pop();
     let passed = builder.each(&json.passing, |builder, (value, _)| build_input(builder, value))?;
     let names = json.passing.iter().map(|(_, name)| name);

@@ -123,14 +123,11 @@ pub struct Properties {
     /// Whether no assignment cast exists from the expression's type to the required type. For a
     /// column default, for example, the required type is the column's type.
     pub is_unassignable: bool,
-    /// Whether the definition has SQL that nodes know only from cluster version 4.
-    pub has_newer_sql: bool,
+    /// Whether the definition calls or names a function that replays lost commits.
+    pub calls_replay: bool,
     /// Whether the definition has a write that nodes can read from its tree only from cluster
     /// version 7.
     pub has_newer_write: bool,
-    /// The types that the definition names, and the objects of constants such as `regclass` ones.
-    /// Unlike the tree's references, these include built-in objects.
-    pub named_objects: BTreeSet<Oid>,
 }
 
 impl BoundDefinition {
@@ -242,8 +239,8 @@ impl<'a> Context<'a> {
         self.statements(&statements).map_err(without_location)
     }
 
-    /// Repairs a column default stored by the first release. For a `char(3)` or `bit(3)` column,
-    /// that release wrongly added a cast to length 1 to a literal default such as `'abc'`.
+    /// Repairs an unbound column default. For a `char(3)` or `bit(3)` column, a literal such as
+    /// `'abc'` may be stored with a wrong cast to length 1.
     fn repaired(self, mut expr: ast::Expr) -> ast::Expr {
         if matches!(self.usage, Usage::Default(_))
             && let ast::Expr::TypeCast(cast) = &mut expr
@@ -395,8 +392,11 @@ impl<'a> Builder<'a> {
         self.properties.uses_ascii_locale =
             self.notes.types().any(|ty| ty.collation.applied().is_some_and(ascii::is_locale_of))
                 && self.properties.functions.iter().any(|one| ascii::variant(one).is_some());
-        self.properties.has_newer_sql |=
-            self.properties.functions.iter().any(|one| functions::extensions::is_newer(one));
+        self.properties.calls_replay |= self
+            .properties
+            .functions
+            .iter()
+            .any(|one| functions::extensions::replays_lost_commits(one.oid));
         let Builder { ranges, fields, references, properties, .. } = self;
         let tree = Tree { root, ranges, fields, references, uses_unicode, label: String::new() };
         BoundDefinition { tree, outputs, properties }
@@ -423,7 +423,6 @@ impl<'a> Builder<'a> {
     }
 
     fn depends_on_type(&mut self, ty: Oid) {
-        self.properties.named_objects.insert(ty);
         self.depends_on_extension(functions::extensions::of_type(ty));
         if ty >= oid::FIRST_USER_OID {
             self.references.insert(Reference::Type(ty));

@@ -130,7 +130,6 @@ pub(super) fn build_statement(
             Action::Update(build_assignments(builder, &update.assignments, &table)?)
         }
         ast::Statement::Merge(merge) => {
-            builder.properties.has_newer_sql = true;
             let build = |builder: &mut Builder<'_>, one| build_merge_clause(builder, one, &table);
             Action::Merge(builder.each(&merge.clauses, build)?)
         }
@@ -146,7 +145,6 @@ pub(super) fn build_statement(
         shape.row_versions().iter().zip([true, false]).zip(shape.number + 2..)
     {
         if builder.notes.has_row(number) {
-            builder.properties.has_newer_sql = true;
             let range = target_range(builder, number, &table, Some((*name).to_owned()));
             from.push(FromItem { range, lateral: false, source: Source::RowVersion { is_old } });
         }

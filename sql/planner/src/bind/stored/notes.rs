@@ -313,7 +313,7 @@ fn origin_of(binder: &Binder<'_>, reference: &ast::ColumnRef, bound: &Expr) -> O
         Some(notes.origin(&columns[position]).unwrap_or(Origin::Bare))
     };
     let attribute = |item: &Item| {
-        // Definitions stored by the first release refer to the result of a function in FROM as
+        // Unbound definitions may refer to the result of a function in FROM as
         // `alias.alias`. Treat that as a reference to the whole result.
         if item.name == *name && item.stored.is_none() && (item.scalar || item.row_type != 0) {
             return Some(notes.whole_row(item));

@@ -1,6 +1,6 @@
-//! Migrates stored definitions from the format of cluster version 1 once the upgrade is finalized,
-//! by *binding* them: resolving the names in their SQL text. It also logs the indexes that need
-//! REINDEX.
+//! A job that *binds* the definitions that are stored only as SQL text: it resolves their names,
+//! and stores the trees. It also logs the indexes that need REINDEX. Release 0.1.0 stored all
+//! definitions as text, and releases up to 0.6.0 some `BEGIN ATOMIC` bodies.
 //!
 //! Every node runs this job. Each batch is an ordinary transaction, so if two nodes race, one
 //! commits and the other finds nothing left to do. Unbound definitions keep working, so the job may
@@ -12,25 +12,20 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use functions::EvalContext;
-use protocol::Feature;
+use query_processor::Services;
+use query_processor::inspection::job_record::{self, State};
+use query_processor::inspection::{SystemSession, write_descriptors};
 use types::{Oid, SqlResult};
 
-use super::system_session::SystemSession;
-use crate::execution::ddl::job_record::{self, State};
-use crate::execution::ddl::row_work::write_descriptors;
-use crate::services::Services;
-
 const RETRY: Duration = Duration::from_secs(1);
-/// After the catalog has been migrated, it is checked this often for definitions in the old format.
-/// A transaction that began before the upgrade was finalized may still commit such definitions.
+/// After the catalog has been migrated, it is checked this often for further text definitions.
 const RECHECK: Duration = Duration::from_secs(600);
 const BATCH_DESCRIPTORS: usize = 100;
 /// The settings that affect how the SQL text of a stored definition is interpreted.
 const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_path"];
 
-/// Starts the background task that migrates stored definitions to the current catalog format. It
-/// runs until `services` is dropped.
-pub(super) fn start(services: &Arc<Services>) {
+/// Starts the job. It runs until `services` is dropped.
+pub fn start(services: &Arc<Services>) {
     let weak = Arc::downgrade(services);
     services.spawn_job(async move {
         let (mut migrator, mut pause) = (Migrator::default(), RETRY);
@@ -64,14 +59,11 @@ impl Migrator {
         }
     }
 
-    /// Makes one pass over the unchecked databases, and converts the definitions that are still in the
-    /// format of cluster version 1. Returns true if none were left.
+    /// Makes one pass over the unchecked databases. Returns true if no definition was left to bind.
     async fn round(&mut self, services: &Arc<Services>) -> SqlResult<bool> {
-        // Do nothing before the upgrade is finalized, on a standby, or while an online schema
-        // change is running. A schema change job holds its own copy of its table's descriptor,
-        // which would not be migrated.
-        if !services.has(Feature::BoundDefinitions)
-            || services.node.is_standby()
+        // A schema change job holds its own copy of its table's descriptor, which would not be
+        // migrated.
+        if services.node.is_standby()
             || job_record::all(services)?.iter().any(|job| job.state == State::Running)
         {
             return Ok(false);
