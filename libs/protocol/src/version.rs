@@ -21,17 +21,6 @@ use crate::Feature;
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The first release, which stores no cluster version.
-    pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The first cluster version whose number the cluster stores. A cluster that was created at
-    /// version 1 moves to this version through `quorate cluster finalize`.
-    pub const V2: ClusterVersion = ClusterVersion(2);
-    /// The formats and messages that release 0.3.0 adds.
-    pub const V3: ClusterVersion = ClusterVersion(3);
-    /// The formats and messages that release 0.4.0 adds.
-    pub const V4: ClusterVersion = ClusterVersion(4);
-    /// The formats and messages that release 0.5.0 adds.
-    pub const V5: ClusterVersion = ClusterVersion(5);
     /// The formats and messages that release 0.6.0 adds.
     pub const V6: ClusterVersion = ClusterVersion(6);
     /// The formats and messages that release 0.7.0 adds.

@@ -234,8 +234,14 @@ mod tests {
     }
 
     fn decided() -> Result<Position, String> {
-        let (sources, survivors) = Default::default();
-        Ok(Position::Decided(Plan { cut: protocol::Timestamp::MAX, sources, term: 1, survivors }))
+        let (sources, survivors, sequences) = Default::default();
+        Ok(Position::Decided(Plan {
+            cut: protocol::Timestamp::MAX,
+            sources,
+            term: 1,
+            survivors,
+            sequences,
+        }))
     }
 
     #[test]

@@ -18,11 +18,11 @@ use catalog::{BOOTSTRAP_DATABASE, Catalog, qualified, quote_identifier};
 use coordination::lost_ids::Progress;
 pub use coordination::lost_ids::{Cause, Reached, Skip, Summary};
 use coordination::sequences::skip::advance;
+use protocol::Timestamp;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
 use protocol::threshold::Threshold;
 use protocol::transaction::Write;
-use protocol::{Feature, Timestamp};
 use types::{Oid, SqlError, SqlResult, sqlstate};
 
 use crate::errors;
@@ -218,7 +218,7 @@ fn next_batch(
     if progress.next.is_none() {
         let oids = identifiers::skip_oids(services, progress.skip.values, reached, tau);
         writes.extend(unless_damaged(oids)?.unwrap_or_default());
-        writes.extend(services.has(Feature::Events).then(|| event(services, &progress)));
+        writes.push(event(services, &progress));
     }
     writes.push(progress.write());
     Ok((writes, progress))
