@@ -23,7 +23,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::key::prefix_end;
 use protocol::slots::SlotSet;
-use protocol::storage_shard::StorageShard;
 use protocol::{TableId, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -113,15 +112,8 @@ impl Storage {
         self.begin_copy(SlotSet::ALL)
     }
 
-    /// Like [`Storage::copy_out`], but copies only the rows of the storage shard `share`, with
-    /// their earlier versions. The records of all transaction outcomes are included. Returns `None`
-    /// unless all of those rows are here.
-    pub fn copy_out_share(&self, share: StorageShard) -> Option<CopyOut> {
-        Some(self.begin_copy(share.into())).filter(|copy| copy.slots.held() == share.into())
-    }
-
-    /// Like [`Storage::copy_out_share`], for those of `wanted` that are here. The copy records which
-    /// they are.
+    /// Like [`Storage::copy_out`], but copies only the rows of those of `wanted` that are here, with
+    /// their earlier versions. The copy records which they are, and has all transaction outcomes.
     pub fn copy_out_slots(&self, wanted: SlotSet) -> CopyOut {
         CopyOut { sends_slots: true, ..self.begin_copy(wanted) }
     }

@@ -5,7 +5,6 @@
 //! other reply comes from a member. If the waiting node is about to create a cluster, it appends a
 //! random number (its [`Claim`]) to the text of the rejection.
 
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,10 +37,6 @@ impl Claim {
     pub fn make(&self) -> u64 {
         let new = rand::random::<u64>().max(1);
         self.0.compare_exchange(0, new, Ordering::SeqCst, Ordering::SeqCst).err().unwrap_or(new)
-    }
-
-    pub fn is(&self, claim: u64) -> bool {
-        self.0.load(Ordering::SeqCst) == claim
     }
 
     pub fn withdraw(&self) {
@@ -112,7 +107,7 @@ pub async fn probe(config: &TransportConfig, address: &str) -> Presence {
 
 /// Answers handshakes before the node's network has started, and closes each connection. If the
 /// cluster id in `config` is zero, as while the node waits to join, the answer is `NoCluster`.
-pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> Infallible {
+pub async fn answer_while_waiting(config: TransportConfig, listener: &TcpListener) -> ! {
     let (config, mut handshakes) = (Arc::new(config), JoinSet::new());
     loop {
         if handshakes.len() >= HANDSHAKES_MAX {

@@ -3,6 +3,7 @@
 //!
 //! Checks: I2
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -83,8 +84,7 @@ fn commit(random: &mut StdRng, tau: u64) -> Delivery {
 }
 
 fn copy(of: &Storage, share: StorageShard) -> Arc<Storage> {
-    let (engine, mut copy) =
-        (Arc::new(MemoryEngine::default()), of.copy_out_share(share).expect("held"));
+    let (engine, mut copy) = (Arc::new(MemoryEngine::default()), of.copy_out_slots(share.into()));
     while let Some(chunk) = copy.next_chunk(1 << 16).expect("readable") {
         copy_in(engine.as_ref(), &chunk).expect("taken");
     }
@@ -108,7 +108,7 @@ fn world(random: &mut StdRng, shares: &[&str]) -> (Arc<Storage>, Scattered) {
             .for_each(|one| one.apply(&delivery).expect("applied"));
     }
     for replica in &replicas {
-        assert!(matches!(read(&**replica, everything()), Err(ReadError::NotHeld)));
+        assert_matches!(read(&**replica, everything()), Err(ReadError::NotHeld));
     }
     let state = Mutex::new((StdRng::from_rng(random), 0));
     (whole, Scattered { here, replicas: Arc::new(Unreliable { replicas, state }) })
@@ -173,10 +173,10 @@ fn sharded_replicas_tell_which_keys_were_written_after_a_timestamp() {
 #[test]
 fn unavailable_storage_shard_fails_the_read() {
     let (_, scattered) = world(&mut StdRng::seed_from_u64(0), &SHARES[..2]);
-    assert!(matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_))));
+    assert_matches!(read(&scattered, everything()), Err(ReadError::Unreachable(_)));
     let foreign = ReplicaRequest::Keys(vec![prefix(TableId(2_000), 1).to_vec().into()]);
     let answer = scattered.here.find(Timestamp(1), foreign);
-    assert!(matches!(answer, Ok(ReplicaResponse::NotHeld { .. })), "{answer:?}");
+    assert_matches!(answer, Ok(ReplicaResponse::NotHeld { .. }));
 }
 
 /// Three fake replicas. Replica 0 stores all rows, but answers only after some timeouts; the `u32`
