@@ -439,12 +439,14 @@ mod golden_tests;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn push_message_is_rejected_if_truncated_or_of_a_newer_version() {
         let whole = encode(&PushMessage::Subscribe { delay_nanos: Some(7) }).expect("encodes");
-        assert!(matches!(decode(&whole), Some(PushMessage::Subscribe { delay_nanos: Some(7) })));
+        assert_matches!(decode(&whole), Some(PushMessage::Subscribe { delay_nanos: Some(7) }));
         assert!((0..whole.len()).all(|length| decode(&whole.slice(..length)).is_none()));
         let mut newer = whole.to_vec();
         newer[0] += 1;

@@ -1,6 +1,7 @@
 //! Tests of the crossbar with its thread running. It must request closed timestamps only from
 //! journals that lag, wake waiting readers, and survive failures.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -324,7 +325,7 @@ fn stopping_crossbar_fails_pending_watermark_waits() {
     let mut wait = waiting.wait_for(Timestamp(500));
     assert!(wait.as_mut().poll(&mut Context::from_waker(waker)).is_pending());
     world.stop().expect("the driver stops without an error");
-    assert!(matches!(block_on(wait), Err(WatermarkError::Stopped { .. })));
+    assert_matches!(block_on(wait), Err(WatermarkError::Stopped { .. }));
 }
 
 /// Threads commit concurrently to all journals. Each commit must be applied exactly once and in

@@ -1,5 +1,7 @@
 //! Tests of startup packet decoding, with valid and malformed input.
 
+use std::assert_matches;
+
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -50,11 +52,11 @@ fn protocol_version_is_negotiated_down() {
 fn startup_decoder_rejects_disallowed_or_malformed_ssl_request() {
     let ssl = SSL_REQUEST.to_be_bytes();
     assert_eq!(decode(&ssl, true, false), Ok(Packet::SslRequest));
-    assert!(matches!(decode(&ssl, false, true), Err(StartupError::Rejected(_))));
-    assert!(matches!(
+    assert_matches!(decode(&ssl, false, true), Err(StartupError::Rejected(_)));
+    assert_matches!(
         decode(&packet(SSL_REQUEST, &[]), true, true),
         Err(StartupError::NotPostgres(_))
-    ));
+    );
 }
 
 #[test]

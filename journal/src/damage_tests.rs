@@ -4,6 +4,7 @@
 
 mod old_copies;
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,10 +122,10 @@ async fn single_node_without_its_storage_is_refused_and_changes_nothing() {
     node.shutdown().await;
     let before = files.used();
     let refused = open(&files, config(1), &[(0, 0), (1, 0)]).await.err();
-    assert!(matches!(refused, Some(OpenError::Trimmed { asked: 0, .. })), "{refused:?}");
+    assert_matches!(refused, Some(OpenError::Trimmed { asked: 0, .. }));
     assert_eq!(files.used(), before);
     let refused = Reset::plan(&files, &config(1), &[(FIRST, Position(0))]).err();
-    assert!(matches!(refused, Some(OpenError::Trimmed { .. })), "{refused:?}");
+    assert_matches!(refused, Some(OpenError::Trimmed { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,7 +134,7 @@ async fn missing_first_segment_is_noticed_although_no_log_has_a_gap() {
     drop(crate::recovery::StoppedLog::open(Arc::new(files.clone()), &config(1)).expect("opens"));
     damage(&files, Damage::Remove, 1);
     let refused = open(&files, config(1), &[(0, 0), (1, 0)]).await.err();
-    assert!(matches!(refused, Some(OpenError::Corrupt { .. })), "{refused:?}");
+    assert_matches!(refused, Some(OpenError::Corrupt { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,7 +159,7 @@ async fn start_is_refused_if_storage_has_other_commits_than_the_log() {
         }
     }
     let empty = open(&SimulatedFiles::new(), with_storage(5, None), &[(0, 2)]).await.err();
-    assert!(matches!(empty, Some(OpenError::Mismatch(_))), "{empty:?}");
+    assert_matches!(empty, Some(OpenError::Mismatch(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,8 +168,8 @@ async fn commit_that_storage_would_skip_is_not_acknowledged() {
     let (node, _) = open(&files, with_storage(20, Some(10)), &[(0, 5)]).await.expect("opens");
     within(journal(&node, FIRST).lead()).await.expect("leads");
     let outcome = within(journal(&node, FIRST).append(Arc::new(commits(&[BASE + 15])))).await;
-    assert!(matches!(outcome, Err(JournalError::Unknown { .. })), "{outcome:?}");
-    assert!(matches!(*node.failure().borrow(), Some(LogFailure::Mismatch(_))));
+    assert_matches!(outcome, Err(JournalError::Unknown { .. }));
+    assert_matches!(*node.failure().borrow(), Some(LogFailure::Mismatch(_)));
     node.shutdown().await;
 }
 
@@ -413,7 +414,7 @@ async fn hole_that_storage_lacks_is_refused_by_a_single_node() {
     damage(&files, Damage::Flip, 6);
     let open =
         || Log::open(Arc::new(files.clone()), config(1).log_config(2)).map(|log| log.close());
-    assert!(matches!(open(), Err(OpenError::Corrupt { .. })));
+    assert_matches!(open(), Err(OpenError::Corrupt { .. }));
     std::thread::scope(|scope| {
         scope.spawn(|| {
             Mutation::PassUnstoredHole.inject();

@@ -1,6 +1,7 @@
 //! Tests of [`Node`]: restarts, trimming, full and failing disks, and replication within one
 //! process.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -144,7 +145,7 @@ async fn restarted_journal_redelivers_entries_after_the_persisted_position() {
     let all: Vec<_> = (1..=500).map(|number| (number, number)).collect();
     assert_eq!(sink.of(FIRST), all, "in order, exactly once");
     node.shutdown().await;
-    assert!(matches!(within(first.append(ceiling(1))).await, Err(JournalError::Closed { .. })));
+    assert_matches!(within(first.append(ceiling(1))).await, Err(JournalError::Closed { .. }));
 
     for (round, from) in [(0, 0), (1, 123), (2, 500)] {
         files.crash(round);
@@ -180,7 +181,7 @@ async fn trim_frees_wal_segments_and_keeps_entries_after_the_trim_position() {
     node.shutdown().await;
     files.crash(3);
     let too_early = open(&files, config(1), &[(0, 3000)]).await.err();
-    assert!(matches!(too_early, Some(OpenError::Trimmed { asked: 3000, .. })), "{too_early:?}");
+    assert_matches!(too_early, Some(OpenError::Trimmed { asked: 3000, .. }));
     let (node, sink) = open(&files, config(1), &[(0, 3990)]).await.expect("opens");
     let leadership = within(journal(&node, FIRST).lead()).await.expect("leads");
     assert_eq!(leadership.ceiling, Timestamp(4000));
@@ -285,11 +286,11 @@ async fn failed_fsync_fails_appends_and_is_reported() {
     within(first.append(ceiling(1))).await.expect("appended");
     files.fail_syncs(0, 1);
     let outcome = within(first.append(ceiling(2))).await;
-    assert!(matches!(outcome, Err(JournalError::Unknown { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(JournalError::Unknown { .. }));
     let mut failure = node.failure();
     within(failure.wait_for(Option::is_some)).await.expect("reported");
     let later = within(first.append(ceiling(3))).await;
-    assert!(matches!(later, Err(JournalError::Closed { .. })), "{later:?}");
+    assert_matches!(later, Err(JournalError::Closed { .. }));
     node.shutdown().await;
     files.crash(9);
     let (node, sink) = open(&files, config(1), &[(0, 0)]).await.expect("opens");
@@ -418,7 +419,7 @@ async fn append_from_earlier_term_is_rejected() {
         .await;
     }
     let stale = within(handle.append(ceiling(2))).await;
-    assert!(matches!(stale, Err(JournalError::NotLeader { .. })), "{stale:?}");
+    assert_matches!(stale, Err(JournalError::NotLeader { .. }));
     let again = within(handle.lead()).await.expect("leads again");
     assert!(again.term > begun.term);
     within(handle.append(ceiling(3))).await.expect("appended");
@@ -448,8 +449,8 @@ async fn panic_in_the_state_machine_stops_the_node() {
     let journal = journal(&node, FIRST);
     within(journal.lead()).await.expect("leads");
     let appended = within(journal.append(ceiling(1))).await;
-    assert!(matches!(appended, Err(JournalError::Unknown { .. })), "{appended:?}");
+    assert_matches!(appended, Err(JournalError::Unknown { .. }));
     let failure = within(node.failure().wait_for(Option::is_some)).await.expect("reported").clone();
-    assert!(matches!(failure, Some(crate::LogFailure::Panicked { .. })), "{failure:?}");
+    assert_matches!(failure, Some(crate::LogFailure::Panicked { .. }));
     within(node.shutdown()).await;
 }

@@ -1,5 +1,6 @@
 //! Three nodes over TCP with TLS: membership changes, failover, catch-up and partitions.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -388,7 +389,7 @@ async fn learner_from_another_cluster_is_never_promoted_to_voter() {
     })
     .await;
     let behind = within(member.node.promote(FIRST, 9)).await;
-    assert!(matches!(behind, Err(MembershipError::Behind { node: 9, .. })), "{behind:?}");
+    assert_matches!(behind, Err(MembershipError::Behind { node: 9, .. }));
     within(member.node.remove(FIRST, 9)).await.expect("removed");
     within(cluster.journal(leader, FIRST).append(ceiling(501))).await.expect("serves on");
     foreign.close();

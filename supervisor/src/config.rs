@@ -28,7 +28,7 @@ pub const MAXIMUM_DRAINING: usize = 16;
 impl Default for SupervisorConfig {
     fn default() -> SupervisorConfig {
         SupervisorConfig {
-            max_age: Duration::from_secs(60 * 60),
+            max_age: Duration::from_hours(1),
             jitter_percent: 10,
             drain_limit: Duration::from_secs(5 * 60 + 10),
             terminate_limit: Duration::from_secs(10),

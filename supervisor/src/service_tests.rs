@@ -81,9 +81,9 @@ async fn start(config: SupervisorConfig) -> (Arc<Supervisor>, Arc<Mutex<Vec<Arc<
 #[tokio::test(start_paused = true)]
 async fn supervisor_recycles_an_idle_query_processor_hourly() {
     let (supervisor, created) = start(SupervisorConfig::default()).await;
-    tokio::time::sleep(Duration::from_secs(53 * 60)).await;
+    tokio::time::sleep(Duration::from_mins(53)).await;
     assert_eq!(created.lock().len(), 1);
-    tokio::time::sleep(Duration::from_secs(14 * 60)).await;
+    tokio::time::sleep(Duration::from_mins(14)).await;
     assert_eq!(created.lock().len(), 2);
     assert!(created.lock()[0].drained.load(Ordering::SeqCst));
     assert_eq!(supervisor.draining(), 0, "it had no session and was retired");
@@ -96,7 +96,7 @@ async fn supervisor_terminates_remaining_sessions_at_the_drain_limit() {
     let first = Arc::clone(&created.lock()[0]);
     first.sessions.store(1, Ordering::SeqCst);
     supervisor.recycle();
-    tokio::time::sleep(Duration::from_secs(300)).await;
+    tokio::time::sleep(Duration::from_mins(5)).await;
     assert_eq!(supervisor.draining(), 1);
     assert!(!first.terminated.load(Ordering::SeqCst));
     tokio::time::sleep(Duration::from_secs(11)).await;

@@ -170,7 +170,7 @@ mod tests {
     fn campaign_of(searches: &[Search]) -> (Result<(), String>, String) {
         let folder = tempfile::tempdir().unwrap();
         let runner = Runner { folder: folder.path().to_owned() };
-        let campaign = Campaign::new(runner, searches.iter(), Duration::from_secs(300));
+        let campaign = Campaign::new(runner, searches.iter(), Duration::from_mins(5));
         campaign.search(&[Group { searches, workers: 1 }], 7);
         let trace = std::fs::read_to_string(campaign.runner.program()).unwrap_or_default();
         (campaign.summarize(), trace)

@@ -80,7 +80,7 @@ impl fmt::Display for Finding {
 fn relative<'a>(metadata: &Value, path: &'a Value) -> &'a str {
     let root = metadata["workspace_root"].as_str().unwrap_or_default();
     let path = path.as_str().unwrap_or_default();
-    path.strip_prefix(root).unwrap_or(path).trim_start_matches('/')
+    path.trim_prefix(root).trim_start_matches('/')
 }
 
 /// Prints all findings, and fails if there is one.

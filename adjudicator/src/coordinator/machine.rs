@@ -213,6 +213,8 @@ impl Coordinator {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use bytes::Bytes;
     use protocol::TransactionId;
@@ -256,7 +258,7 @@ mod tests {
     #[test]
     fn coordinator_takes_first_reply_as_outcome_and_ignores_later_ones() {
         let (mut coordinator, actions) = started();
-        assert!(matches!(actions[..], [Action::Send { .. }, Action::Wait { .. }]));
+        assert_matches!(actions[..], [Action::Send { .. }, Action::Wait { .. }]);
         let outcome = Outcome::Committed { tau_commit: Timestamp(9) };
         let done = step(&mut coordinator, Event::Reply(outcome.clone()));
         assert_eq!(done, [Action::Done(outcome)]);
@@ -275,9 +277,9 @@ mod tests {
         let (mut twice, _) = started();
         step(&mut twice, Event::Timeout);
         let asks = step(&mut twice, Event::Reply(unavailable()));
-        assert!(matches!(&asks[0], Action::Send { message: ShardMessage::Status(_), .. }));
+        assert_matches!(&asks[0], Action::Send { message: ShardMessage::Status(_), .. });
         let done = step(&mut twice, Event::Status(ShardStatus::NotCommitted));
-        assert!(matches!(&done[..], [Action::Done(Outcome::Refused(_))]));
+        assert_matches!(&done[..], [Action::Done(Outcome::Refused(_))]);
     }
 
     /// After a *too old* refusal of a resent request, the coordinator needs a status query to learn
@@ -295,7 +297,7 @@ mod tests {
         step(&mut moved, Event::Timeout);
         step(&mut moved, Event::Reply(too_old.clone()));
         let done = step(&mut moved, Event::Status(ShardStatus::Unknown));
-        assert!(matches!(&done[..], [Action::Done(Outcome::Unknown { .. })]));
+        assert_matches!(&done[..], [Action::Done(Outcome::Unknown { .. })]);
         let (mut knows, _) = started();
         step(&mut knows, Event::Timeout);
         step(&mut knows, Event::Reply(too_old.clone()));
@@ -309,7 +311,7 @@ mod tests {
         let (mut lost, _) = started();
         step(&mut lost, Event::Reply(unknown()));
         let done = step(&mut lost, Event::Status(ShardStatus::Unknown));
-        assert!(matches!(&done[..], [Action::Done(Outcome::Unknown { .. })]));
+        assert_matches!(&done[..], [Action::Done(Outcome::Unknown { .. })]);
         let (mut found, _) = started();
         step(&mut found, Event::Reply(unknown()));
         let committed = ShardStatus::Committed { tau_commit: Timestamp(7) };
@@ -344,7 +346,7 @@ mod tests {
             timeouts += 1;
             let actions = step(&mut coordinator, Event::Timeout);
             if let [Action::Done(outcome)] = &actions[..] {
-                assert!(matches!(outcome, Outcome::Unknown { .. }));
+                assert_matches!(outcome, Outcome::Unknown { .. });
                 break;
             }
         }

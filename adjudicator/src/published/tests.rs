@@ -1,5 +1,7 @@
 //! Direct calls of a participant: when they are taken, and what they leave for the shard's task.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use protocol::TransactionId;
 use protocol::adjudication::{Decision, Part, Prepare, Verdict, Vote, VoteAnswer};
@@ -91,7 +93,7 @@ fn ceiling_that_a_direct_prepare_needs_is_left_for_the_task() {
     assert!(shard.call(prepare(2, 1)).is_err(), "an output is pending");
     let outputs = step(&shard, Input::Flush);
     let [Output::Append { number: 0, entry }] = &outputs[..] else { panic!("{outputs:?}") };
-    assert!(matches!(**entry, JournalEntry::Ceiling(_)));
+    assert_matches!(**entry, JournalEntry::Ceiling(_));
     let outputs = step(&shard, Input::Appended { number: 0, result: Ok(Position(1)) });
     assert!(matches!(outputs[..], [Output::Send { to: DECIDING, .. }]), "{outputs:?}");
 }
@@ -113,7 +115,7 @@ fn direct_decision_that_releases_a_commit_wakes_the_task() {
     step(&shard, Input::Message(ShardMessage::Commit(older)));
     assert_eq!(step(&shard, Input::Flush), []);
     assert!(shard.call(abort(2)).expect("a direct call").needs_task);
-    assert!(matches!(step(&shard, Input::Flush)[..], [Output::Append { .. }]));
+    assert_matches!(step(&shard, Input::Flush)[..], [Output::Append { .. }]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! Checks: I1, I2, D2, A1
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -312,7 +313,7 @@ async fn idle_shard_closes_the_timestamp_of_another_shards_pending_commit() {
     fixture.cluster.shard_state(ShardId(1)).await.expect("the shard runs");
     let tau_commit = fixture.journals[0].transactions()[0].tau_commit;
     let closed = futures::poll!(fixture.cluster.close_timestamp(JournalId(1), tau_commit));
-    assert!(matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to >= tau_commit));
+    assert_matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to >= tau_commit);
     fixture.journals[0].release();
     assert_eq!(committed(&commit.await), tau_commit);
 }
@@ -328,7 +329,7 @@ async fn idle_shard_closes_a_timestamp_without_a_message() {
     cluster.close_timestamp(JournalId(0), start).await.expect("the ceiling is raised");
     let near = start.plus_nanos(MILLISECOND);
     let closed = futures::poll!(cluster.close_timestamp(JournalId(0), near));
-    assert!(matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to == near));
+    assert_matches!(closed, Poll::Ready(Ok(closed)) if closed.up_to == near);
     assert_eq!(journal.entries.lock().len(), 1);
 
     let ceiling = cluster.shard_state(ShardId(0)).await.expect("the shard runs").ceiling;
@@ -342,7 +343,7 @@ async fn close_timestamp_rejects_the_far_future_and_unknown_journals() {
     let fixture = fixture(1);
     let far = fixture.clock.now().latest.plus_nanos(3_600_000_000_000);
     let answer = fixture.cluster.close_timestamp(JournalId(0), far).await;
-    assert!(matches!(answer, Err(CloseTimestampError::TooFarAhead { .. })));
+    assert_matches!(answer, Err(CloseTimestampError::TooFarAhead { .. }));
     let answer = fixture.cluster.close_timestamp(JournalId(9), Timestamp(1)).await;
     assert_eq!(answer, Err(CloseTimestampError::UnknownJournal));
 }
@@ -369,7 +370,7 @@ async fn unknown_append_result_makes_the_commit_outcome_unknown() {
     let reason = "test".to_owned();
     *fixture.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
     let outcome = fixture.cluster.commit(request).await;
-    assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Unknown { .. });
     let next = fixture.request(&[fixture.key(0, 0)]);
     committed(&fixture.cluster.commit(next).await);
 }
@@ -379,7 +380,7 @@ async fn full_journal_refuses_the_commit_and_the_shard_stays_leader() {
     let fixture = fixture(1);
     *fixture.journals[0].fail.lock() = Some(JournalError::Full);
     let outcome = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await;
-    assert!(matches!(outcome, Outcome::Refused(Refusal::DiskFull)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Refused(Refusal::DiskFull));
     committed(&fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await);
 }
 
@@ -450,7 +451,7 @@ async fn in_doubt_commit_is_resolved_from_storage() {
         let reason = "test".to_owned();
         *fixture.journals[0].fail.lock() = Some(JournalError::Unknown { reason });
         let outcome = fixture.cluster.commit(request.clone()).await;
-        assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Unknown { .. });
         fixture.cluster.route(request).in_doubt().expect("the transaction is not empty")
     };
     let early = lose().await;
@@ -588,7 +589,7 @@ async fn refusal_by_a_leader_without_quorum_is_not_retried() {
         let keys = [remote_node.key(0, 0), remote_node.key(0, 1), remote_node.key(1, 0)];
         *remote_node.journals[deposed].fail.lock() = Some(JournalError::NotLeader { leader: None });
         let outcome = cluster.commit(remote_node.request(&keys)).await;
-        assert!(matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. })), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Refused(Refusal::Unavailable { .. }));
         assert_eq!(other.asked.load(Ordering::SeqCst), 1, "shard {deposed} was deposed");
     }
 }
@@ -741,7 +742,7 @@ async fn panic_in_a_shard_is_reported_and_leaves_its_commit_unknown() {
     let journal = Arc::new(PanickingJournal(Handle(MemoryJournal::new(0))));
     fixture.cluster = Cluster::start(ShardMap::new(1), vec![journal], fixture.clock.clone());
     let outcome = fixture.cluster.commit(fixture.request(&[fixture.key(0, 0)])).await;
-    assert!(matches!(outcome, Outcome::Unknown { .. }), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Unknown { .. });
     let failed = tokio::time::timeout(Duration::from_secs(20), fixture.cluster.failed()).await;
     assert_eq!(failed, Ok(ShardId(0)));
 }

@@ -1,5 +1,6 @@
 //! Tests of the appends in flight and of ceilings, with both low and high latency to the quorum.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use adjudicator::{Adjudicator, Config, Input, Output};
@@ -96,6 +97,6 @@ fn ceiling_has_room_for_a_vote_after_a_slow_append() {
         let appended = Input::Appended { number, result: Ok(Position(1)) };
         adjudicator.step(after(latency), appended, &mut outputs);
         let [Output::Send { message, .. }] = &outputs[..] else { panic!("{millis}: {outputs:?}") };
-        assert!(matches!(message, ShardMessage::Vote(Vote { answer: VoteAnswer::Yes { .. }, .. })));
+        assert_matches!(message, ShardMessage::Vote(Vote { answer: VoteAnswer::Yes { .. }, .. }));
     }
 }

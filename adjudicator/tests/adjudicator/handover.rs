@@ -1,6 +1,7 @@
 //! Tests of planned leader transfers: the state that the new leader takes over from the old one
 //! (the handover), and the cases in which it must discard that state.
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -111,7 +112,7 @@ fn planned_leader_transfers_preserve_conflict_history_and_transaction_outcomes()
         leader = leader.successor(&config, term);
     }
     assert_eq!(leader.commit(altering), committed);
-    assert!(matches!(leader.commit(write(2, 1, START)), Outcome::Refused(Refusal::Data { .. })));
+    assert_matches!(leader.commit(write(2, 1, START)), Outcome::Refused(Refusal::Data { .. }));
     let using = CommitRequest { schema: vec![SchemaUse::Rows(table)], ..write(3, 3, START) };
     assert_eq!(leader.commit(using), Outcome::Refused(Refusal::Schema { table }));
     let next = Outcome::Committed { tau_commit: Timestamp(NOW + 1) };
@@ -136,7 +137,7 @@ fn incomplete_handover_raises_the_new_leaders_floor() {
             let just_before = NOW + u64::from(number) - 1;
             match next.commit(write(1_000 + number, number, just_before)) {
                 Outcome::Refused(Refusal::TooOld { .. }) => assert!(just_before < floor),
-                other => assert!(matches!(other, Outcome::Refused(Refusal::Data { .. }))),
+                other => assert_matches!(other, Outcome::Refused(Refusal::Data { .. })),
             }
         }
     }
@@ -219,8 +220,8 @@ fn index_range_from_before_a_handover_is_too_old_but_a_write_is_not() {
     let is_committed = |outcome| matches!(outcome, Outcome::Committed { .. });
     assert!(is_committed(leader.commit(CommitRequest { writes, ..write(1, 1, START) })));
     assert!(is_committed(leader.commit(reading(2, 8))));
-    assert!(matches!(leader.commit(reading(3, 7)), Outcome::Refused(Refusal::Data { .. })));
+    assert_matches!(leader.commit(reading(3, 7)), Outcome::Refused(Refusal::Data { .. }));
     let mut leader = leader.successor(&config, 2);
-    assert!(matches!(leader.commit(reading(4, 7)), Outcome::Refused(Refusal::TooOld { .. })));
+    assert_matches!(leader.commit(reading(4, 7)), Outcome::Refused(Refusal::TooOld { .. }));
     assert!(is_committed(leader.commit(write(5, 5, START))));
 }

@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit of a check during the run. The next one uses another site.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit of all checks after the run.
-pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_mins(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBES_PER_SITE: usize = 3;
 

@@ -393,7 +393,7 @@ impl BenchOptions {
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {
-    let number = text.strip_suffix("/s").unwrap_or(text);
+    let number = text.trim_suffix("/s");
     match number.parse::<f64>() {
         Ok(rate) if rate > 0.0 && rate <= 1_000_000.0 => Ok(rate),
         _ => Err("the rate must be above 0 and at most 1000000".to_owned()),
@@ -402,7 +402,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 
 /// Parses a duration and rejects huge values, which would overflow when added to an `Instant`.
 fn parse_duration(text: &str) -> Result<Duration, units::ParseError> {
-    const MAXIMUM: Duration = Duration::from_secs(1_000_000_000 * 3_600);
+    const MAXIMUM: Duration = Duration::from_hours(1_000_000_000);
     let duration = units::parse_duration(text)?;
     if duration <= MAXIMUM { Ok(duration) } else { Err(units::ParseError::OutOfRange) }
 }
@@ -484,7 +484,7 @@ mod tests {
         let tpcc = parse("tpcc --warehouses 10 --clients 16 --duration 120 --init --verify --json");
         let tpcc = tpcc.expect("parses");
         assert!(tpcc.validate().is_ok() && tpcc.init && tpcc.verify);
-        assert_eq!(tpcc.duration, Duration::from_secs(120));
+        assert_eq!(tpcc.duration, Duration::from_mins(2));
         assert!(parse("tpcc --think --rate 5").is_err());
     }
 }

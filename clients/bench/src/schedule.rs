@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn bench_backlog_counts_every_transaction_in_bounded_groups() {
-        let schedule = Schedule::new(1e6, Duration::from_secs(3_600), 0, 1);
+        let schedule = Schedule::new(1e6, Duration::from_hours(1), 0, 1);
         assert_eq!(schedule.take(), Some(Duration::ZERO));
         assert_eq!(schedule.backlog().map(|(_, count)| count).sum::<u64>(), 3_599_999_999);
         assert_eq!(schedule.backlog().count() as u64, BACKLOG_GROUPS);

@@ -12,7 +12,7 @@ use crate::levels::{Isolation, Model};
 use crate::workload::Workload;
 use crate::{name, usage};
 
-const MAX_DURATION: Duration = Duration::from_secs(24 * 3_600);
+const MAX_DURATION: Duration = Duration::from_hours(24);
 /// The whole history is in memory.
 pub const MAX_TRANSACTIONS: u64 = 10_000_000;
 

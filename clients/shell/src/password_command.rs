@@ -12,7 +12,7 @@ use tokio::process::Command;
 use crate::connection::ConnectError;
 
 /// Long enough for a person to approve a login in a browser.
-pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_mins(2);
 const MAXIMUM_BYTES: usize = 64 << 10;
 
 pub async fn run(command: &str, limit: Duration) -> Result<String, ConnectError> {

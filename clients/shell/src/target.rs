@@ -250,6 +250,8 @@ fn parse_url(url: &str) -> Result<(Config, TlsMode, Option<PathBuf>, Wanted), Co
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn of_url(url: &str) -> Result<Target, ConnectError> {
@@ -336,7 +338,7 @@ mod tests {
         let target = Target::from_options(&options).expect("valid");
         assert_eq!(target.config.get_user(), Some("other"));
         let options = ConnectOptions { host: Some("x".to_owned()), ..options };
-        assert!(matches!(Target::from_options(&options), Err(ConnectError::Options(_))));
+        assert_matches!(Target::from_options(&options), Err(ConnectError::Options(_)));
     }
 
     #[test]

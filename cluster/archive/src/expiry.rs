@@ -26,7 +26,7 @@ const FOLDER: &str = "clock";
 const MAX_SPEED: u64 = 4;
 /// The maximum elapsed time that is counted between two readings of the monotonic clock. In a
 /// virtual machine, even the monotonic clock can jump.
-const MAX_STEP: Duration = Duration::from_secs(600);
+const MAX_STEP: Duration = Duration::from_mins(10);
 const STORE_STEP_NANOS: u64 = 600 * 1_000_000_000;
 /// On an object store that charges for requests, `ExpiryClock` stores its time and advances the
 /// expiry cutoff only in steps of this size. That saves requests.

@@ -18,8 +18,8 @@ use crate::archive::Archive;
 const SETTLING: Duration = Duration::from_secs(2);
 const SHORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without commits, the archive is extended only once per `LONG_INTERVAL`.
-const LONG_IDLE: Duration = Duration::from_secs(600);
-pub(crate) const LONG_INTERVAL: Duration = Duration::from_secs(300);
+const LONG_IDLE: Duration = Duration::from_mins(10);
+pub(crate) const LONG_INTERVAL: Duration = Duration::from_mins(5);
 
 impl Archive {
     /// The interval between edits of the archive's manifest while the database is idle. Returns

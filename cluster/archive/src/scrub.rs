@@ -33,8 +33,8 @@ const MAX_PAUSE_FACTOR: u32 = 60;
 /// default. The minimum pause between full scrubbing rounds also starts from this value. It doubles
 /// after each round, up to `METERED_BUSY_PAUSE` or `METERED_IDLE_PAUSE`.
 const METERED_LISTING: Duration = Duration::from_secs(60);
-const METERED_BUSY_PAUSE: Duration = Duration::from_secs(15 * 60);
-const METERED_IDLE_PAUSE: Duration = Duration::from_secs(6 * 3_600);
+const METERED_BUSY_PAUSE: Duration = Duration::from_mins(15);
+const METERED_IDLE_PAUSE: Duration = Duration::from_hours(6);
 /// The number of object names that one S3 list request returns at most.
 const NAMES_PER_LISTING: u64 = 1_000;
 

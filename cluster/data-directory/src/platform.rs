@@ -21,7 +21,7 @@ use crate::origin;
 use crate::small_files::{self, ADDRESS_CACHE};
 
 /// How often a running node verifies its small files.
-const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
+const REPAIR_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Converts the old files in the folder of an engine, before that is opened.
 pub type Convert = fn(&Path) -> Result<(), EngineError>;

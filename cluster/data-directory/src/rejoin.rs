@@ -53,7 +53,7 @@ const NEXT_STORAGE: &str = "storage.new";
 const SMALL_FILES_SET_ASIDE: [SmallFile<'_>; 2] = [ADDRESS_CACHE, recovery::FILE];
 /// How long a node with unusable data keeps asking its peers for permission to rejoin. The peers
 /// may not answer at once, because they may be electing a leader, starting up or repairing their own files.
-const ASK_TIMEOUT: Duration = Duration::from_secs(120);
+const ASK_TIMEOUT: Duration = Duration::from_mins(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of times per hour that a node rejoins the cluster, or replaces its storage while it
 /// runs. A disk that keeps damaging files needs an operator.

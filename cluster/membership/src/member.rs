@@ -67,7 +67,7 @@ use crate::{
 };
 
 /// How long the node of a single-node cluster may take to replay its journals at startup.
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_mins(2);
 const LEADER_POLL: Duration = Duration::from_millis(2);
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 /// How long a leaving node waits for the commit of its own removal.

@@ -19,7 +19,7 @@ use types::{Oid, SqlResult};
 
 const RETRY: Duration = Duration::from_secs(1);
 /// After the catalog has been migrated, it is checked this often for further text definitions.
-const RECHECK: Duration = Duration::from_secs(600);
+const RECHECK: Duration = Duration::from_mins(10);
 const BATCH_DESCRIPTORS: usize = 100;
 /// The settings that affect how the SQL text of a stored definition is interpreted.
 const SETTINGS: [&str; 4] = ["timezone", "datestyle", "intervalstyle", "search_path"];

@@ -384,7 +384,7 @@ impl Replication {
     fn uptime(&self) -> Duration {
         // Add a year to the uptime, so that callers can subtract the age of another cluster's
         // status without underflow. That status may be older than this process.
-        self.started.elapsed() + Duration::from_secs(86_400 * 365)
+        self.started.elapsed() + Duration::from_hours(8_760)
     }
 
     fn now(&self) -> Timestamp {

@@ -236,6 +236,8 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -262,7 +264,7 @@ mod tests {
             let batch = Batch { changes, commits, transactions, end: end.clone() };
             let encoded = postcard::to_vec(&Message::Batch(batch)).unwrap();
             let decoded: Message = postcard::from_bytes(&encoded).unwrap();
-            assert!(matches!(decoded, Message::Batch(batch) if batch.end == end));
+            assert_matches!(decoded, Message::Batch(batch) if batch.end == end);
             assert_eq!(from_json::<Checkpoint>(&to_json(&end)), Ok(end));
         }
     }

@@ -1,5 +1,7 @@
 //! Tests of the merge. Checks: I2.
 
+use std::assert_matches;
+
 use super::*;
 use protocol::TransactionId;
 use rand::rngs::StdRng;
@@ -99,7 +101,7 @@ fn merge_skips_already_applied_transactions_of_an_entry_after_restart() {
     assert_eq!(taus(&delivery), vec![110]);
     assert_eq!(delivery.positions[0], (JournalId(0), Position(7)));
     let again = merge.deliver(JournalId(0), Position(8), entry(&[105]));
-    assert!(matches!(again, Err(MergeError::CommitBelowComplete { .. })));
+    assert_matches!(again, Err(MergeError::CommitBelowComplete { .. }));
 }
 
 #[test]
@@ -109,19 +111,19 @@ fn merge_rejects_invalid_journal_input() {
     // Deliver a commit between the initial watermark (100) and the closed timestamp (200), which is
     // an error. A commit at or below the initial watermark would only be skipped as already
     // applied.
-    assert!(matches!(
+    assert_matches!(
         merge.deliver(JournalId(0), Position(1), entry(&[150])),
         Err(MergeError::CommitBelowComplete { .. })
-    ));
+    );
     merge.deliver(JournalId(0), Position(2), entry(&[201])).expect("valid");
-    assert!(matches!(
+    assert_matches!(
         merge.deliver(JournalId(0), Position(2), entry(&[300])),
         Err(MergeError::OutOfOrder { .. })
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         merge.deliver(JournalId(9), Position(1), entry(&[300])),
         Err(MergeError::UnknownJournal { .. })
-    ));
+    );
 }
 
 /// One message from a journal.

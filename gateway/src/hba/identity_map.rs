@@ -67,7 +67,7 @@ fn alternatives(pattern: &str) -> impl Iterator<Item = &str> {
 
 /// Whether a pattern without alternatives says what a name begins and ends with.
 fn is_anchored(pattern: &str) -> bool {
-    let pattern = pattern.strip_prefix("(?i)").unwrap_or(pattern);
+    let pattern = pattern.trim_prefix("(?i)");
     let ends_with =
         |end: &&str| pattern.strip_suffix(end).is_some_and(|rest| !rest.ends_with('\\'));
     ["^", "\\A", ".*", ".+", "(.*)", "(.+)"].iter().any(|start| pattern.starts_with(start))

@@ -43,7 +43,7 @@ const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 const FETCH_NANOS_PER_BYTE: u64 = 250;
 /// How long the timeouts above can be extended for a slow link.
-const TRANSIT_MAX: Duration = Duration::from_secs(120);
+const TRANSIT_MAX: Duration = Duration::from_mins(2);
 /// The number of appends whose entries a learner fetches at the same time.
 pub(crate) const FETCHES_MAX: usize = 8;
 

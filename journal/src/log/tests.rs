@@ -1,5 +1,6 @@
 //! Tests of the WAL without Raft: persistence, group commit, full disks and corruption.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -224,7 +225,7 @@ async fn wal_reservation_fails_on_full_disk_until_space_is_freed() {
             Err(refused) => break refused,
         }
     };
-    assert!(matches!(refused, ReserveError::Full { .. }), "{refused:?}");
+    assert_matches!(refused, ReserveError::Full { .. });
     assert!(index > 20, "most of the segment was used: {index}");
     assert!(matches!(log.reserve(1000).await, Err(ReserveError::Full { .. })), "still full");
     let vote = StoredVote { term: 2, node: 1, committed: true };
@@ -325,14 +326,14 @@ fn recovery_rejects_newer_and_foreign_segments() {
     header[60..64].copy_from_slice(&crc.to_le_bytes());
     file.write_at(&header, 0).expect("written");
     let newer = open(&files).err();
-    assert!(matches!(newer, Some(OpenError::Newer { version: 99, .. })), "{newer:?}");
+    assert_matches!(newer, Some(OpenError::Newer { version: 99, .. }));
     file.write_at(b"#!/bin/sh", 0).expect("written");
     assert!(matches!(open(&files), Err(OpenError::Corrupt { .. })));
     let other = SimulatedFiles::new();
     open(&other).expect("opens").close();
     let config = LogConfig { identity: 8, ..config() };
     let refused = Log::open(Arc::new(other), config).err();
-    assert!(matches!(refused, Some(OpenError::Foreign { .. })), "{refused:?}");
+    assert_matches!(refused, Some(OpenError::Foreign { .. }));
 }
 
 #[test]
@@ -403,5 +404,5 @@ fn panic_on_the_writer_thread_stops_the_wal() {
     let log = open(&SimulatedFiles::new()).expect("opens");
     log.append(1, vec![entry(1, 1, 0, 10)], Box::new(|_| panic!("a broken invariant")));
     log.close();
-    assert!(matches!(*log.failure().borrow(), Some(LogFailure::Panicked { .. })));
+    assert_matches!(*log.failure().borrow(), Some(LogFailure::Panicked { .. }));
 }

@@ -86,7 +86,7 @@ impl Classes {
         let known = known.chain([("all", allowed), ("none", Classes::default())]);
         let mut bits = 0;
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-            let name = item.strip_prefix('-').unwrap_or(item);
+            let name = item.trim_prefix('-');
             let Some((_, named)) = known.clone().find(|one| one.0.eq_ignore_ascii_case(name))
             else {
                 let names: Vec<&str> = known.map(|(name, _)| name).collect();

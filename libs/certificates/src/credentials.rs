@@ -1,7 +1,6 @@
 //! Renews a running node's certificate. Reloads the certificate, the CAs and the revocation lists
 //! when their files change.
 
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -237,7 +236,7 @@ fn rejection_reason(old: &Chain, new: &Chain) -> Option<String> {
 
 /// Keeps renewing and reloading the certificates while a starting node waits for its cluster or its
 /// primary. That wait may be longer than the certificates' lifetime.
-pub async fn keep_current(source: &CertificateSource, security: &Security) -> Infallible {
+pub async fn keep_current(source: &CertificateSource, security: &Security) -> ! {
     let mut credentials: Option<Credentials> = None;
     loop {
         match &credentials {

@@ -18,10 +18,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// How long a new CA is valid, in days.
 pub const AUTHORITY_DAYS: u32 = 3650;
-pub const DAY: Duration = Duration::from_secs(86_400);
+pub const DAY: Duration = Duration::from_hours(24);
 /// A new certificate is valid from this long before it is issued, because other machines' clocks
 /// may be behind.
-const BACKDATED: Duration = Duration::from_secs(3_600);
+const BACKDATED: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

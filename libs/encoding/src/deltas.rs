@@ -25,6 +25,8 @@ pub fn add_to_columns(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{decode_row, encode_row};
     use types::{Datum, oid};
@@ -42,7 +44,7 @@ mod tests {
     fn adding_deltas_to_an_encoded_row_matches_encoding_the_updated_row() {
         let sum = add_to_columns(&row(40, Datum::Int8(-1)), [(1, 2), (2, -5)]).expect("counters");
         assert_eq!(sum, row(42, Datum::Int8(-6)));
-        assert!(matches!(decode_row(&sum, &TYPES).expect("a row")[3], Datum::Int4(7)));
+        assert_matches!(decode_row(&sum, &TYPES).expect("a row")[3], Datum::Int4(7));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Tests of the stack, memory and cancellation checks, with the counting allocator installed.
 
 use std::alloc::System;
+use std::assert_matches;
 use std::error::Error;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -44,14 +45,14 @@ fn stack_check_turns_endless_recursion_into_an_error() {
         limits::check();
         if depth == u64::MAX { 0 } else { black_box(descend(black_box(depth + 1))) }
     }
-    assert!(matches!(run(Arc::default(), || descend(0)), Err(Exceeded::Depth)));
+    assert_matches!(run(Arc::default(), || descend(0)), Err(Exceeded::Depth));
 }
 
 #[test]
 fn endless_statement_can_be_cancelled_and_does_not_block_other_connections() {
     let session = Arc::new(Session { cancelled: true, ..Session::default() });
     let result = run(Arc::clone(&session), || (0..u64::MAX).for_each(|_| limits::check()));
-    assert!(matches!(result, Err(Exceeded::Interrupted(_))));
+    assert_matches!(result, Err(Exceeded::Interrupted(_)));
     assert_eq!(session.unblocked.load(Ordering::Relaxed), 1);
 }
 
@@ -79,7 +80,7 @@ fn statement_memory_is_summed_over_its_threads() {
         let _ours = allocate(5);
         limits::check();
     });
-    assert!(matches!(result, Err(Exceeded::StatementMemory { .. })));
+    assert_matches!(result, Err(Exceeded::StatementMemory { .. }));
 }
 
 #[test]

@@ -128,6 +128,8 @@ pub async fn cancel(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::TransactionStatus;
     use crate::frontend::message;
@@ -150,7 +152,7 @@ mod tests {
             assert_eq!(connection.state().transaction(), TransactionStatus::InTransaction);
             connection.send(&data).await?;
             for _ in 0..100 {
-                assert!(matches!(connection.receive().await?, Message::Notice(_)));
+                assert_matches!(connection.receive().await?, Message::Notice(_));
             }
             assert!(connection.try_receive()?.is_none());
             Ok(connection)

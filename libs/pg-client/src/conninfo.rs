@@ -276,7 +276,7 @@ fn url_pairs(url: &str) -> Parsed<Pairs> {
             Some(bracketed) => {
                 let invalid = InvalidConninfo::Syntax("missing \"]\" after an IPv6 address");
                 let (name, port) = bracketed.split_once(']').ok_or(invalid)?;
-                (name, port.strip_prefix(':').unwrap_or(port))
+                (name, port.trim_prefix(':'))
             }
             None => host.split_once(':').unwrap_or((host, "")),
         };

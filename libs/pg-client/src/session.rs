@@ -183,6 +183,7 @@ fn password_reply(password: &[u8]) -> Result<Step, Error> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     const READY: Message = Message::ReadyForQuery(TransactionStatus::Idle);

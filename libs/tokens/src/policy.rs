@@ -130,7 +130,7 @@ pub(crate) fn is_issuer(of_rule: &str, named: &str) -> bool {
     named == of_rule
         || of_rule.split_once(WELL_KNOWN).is_some_and(|(before, after)| {
             let path = after.find('/').map_or("", |start| &after[start..]);
-            named.strip_suffix('/').unwrap_or(named).strip_prefix(before) == Some(path)
+            named.trim_suffix('/').strip_prefix(before) == Some(path)
         })
 }
 

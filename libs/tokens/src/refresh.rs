@@ -41,7 +41,7 @@ const OF_FILES: Intervals = Intervals {
 const OF_PROVIDERS: Intervals = Intervals {
     least: Duration::from_secs(3),
     after_failure: Duration::from_secs(15),
-    after_success: Duration::from_secs(300),
+    after_success: Duration::from_mins(5),
 };
 
 pub(crate) struct Keys {

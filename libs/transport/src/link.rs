@@ -48,7 +48,7 @@ const SILENCES_MAX: u32 = 3;
 /// it is pinged.
 const UNUSED_PERIODS_MAX: u32 = 4;
 /// The upper bound on the timeout that a peer may request.
-const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 type CallResult = Result<Bytes, CallError>;
 

@@ -5,6 +5,7 @@ mod distance;
 mod progress;
 mod relay;
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -163,7 +164,7 @@ async fn conforms(transport: &dyn Transport, echo: &Echo, node: u64) {
         Err(CallError::Failed { reason: "as asked".into() })
     );
     let hang = transport.request(control, Bytes::from_static(b"hang"), Duration::from_millis(50));
-    assert!(matches!(hang.await, Err(CallError::Unknown { .. })));
+    assert_matches!(hang.await, Err(CallError::Unknown { .. }));
     let nobody = Route { service: ServiceId::Shard, ..control };
     assert_eq!(
         ask(transport, nobody, b"x").await,
@@ -227,15 +228,15 @@ async fn rpc_error_on_a_broken_connection_tells_whether_the_request_was_sent() {
     ask(&one, control, b"x").await.expect("answered");
     let hanging = one.request(control, Bytes::from_static(b"hang"), LIMIT);
     one.cut(2);
-    assert!(matches!(hanging.await, Err(CallError::Unknown { .. })));
+    assert_matches!(hanging.await, Err(CallError::Unknown { .. }));
     ask(&one, control, b"x").await.expect("connected again");
     let address = two.address();
     two.close();
     until("it is noticed", || one.connection_error(2, Class::Control).is_some()).await;
-    assert!(matches!(
+    assert_matches!(
         ask(&one, control, b"x").await,
         Err(CallError::Refused(Refusal::NotConnected { .. }))
-    ));
+    );
     // The node restarts at another address.
     let (back, _) = start(config(2, Security::Insecure)).await;
     assert_ne!(back.address(), address);
@@ -454,7 +455,7 @@ async fn repeated_certificate_reloads_lose_no_request() {
 async fn plaintext_listener_requires_loopback() {
     let listener = TcpListener::bind("0.0.0.0:0").await.expect("a port");
     let refused = Network::start(config(1, Security::Insecure), listener, Services::default());
-    assert!(matches!(refused.err(), Some(crate::OpenError::NotLoopback { .. })));
+    assert_matches!(refused.err(), Some(crate::OpenError::NotLoopback { .. }));
 }
 
 /// A call that a node makes before it has joined can reach only the join service.

@@ -84,7 +84,7 @@ pub fn type_by_sql_name(name: &str) -> Option<Oid> {
         return array_of(type_by_sql_name(element)?);
     }
     let lower = name.to_ascii_lowercase();
-    let lower = lower.strip_prefix("pg_catalog.").unwrap_or(&lower);
+    let lower = lower.trim_prefix("pg_catalog.");
     SQL_NAMES
         .iter()
         .find(|(spelling, _)| *spelling == lower)

@@ -114,7 +114,7 @@ fn map_except(text: &str, is_kept: fn(char) -> bool, map: fn(&str) -> String) ->
     let mut result = String::with_capacity(text.len());
     for piece in text.split_inclusive(is_kept) {
         limits::check();
-        let mapped = piece.strip_suffix(is_kept).unwrap_or(piece);
+        let mapped = piece.trim_suffix(is_kept);
         result.push_str(&map(mapped));
         result.push_str(&piece[mapped.len()..]);
     }

@@ -109,8 +109,8 @@ mod tests {
 
     #[test]
     fn durations_and_sizes_accept_fractions_sums_and_large_units() {
-        assert_eq!(parse_duration("35d"), Ok(Duration::from_secs(35 * 86_400)));
-        assert_eq!(parse_duration("1h30min"), Ok(Duration::from_secs(5_400)));
+        assert_eq!(parse_duration("35d"), Ok(Duration::from_hours(840)));
+        assert_eq!(parse_duration("1h30min"), Ok(Duration::from_mins(90)));
         assert_eq!(parse_size("1.5GiB"), Ok(3 << 29));
         assert_eq!(parse_size("2TB"), Ok(2 << 40));
     }

@@ -33,7 +33,7 @@ const MAXIMUM_CHECKS: usize = 8;
 const QUEUED_EVENTS: usize = 64;
 /// How long a check waits for its client to accept the next event. Without a limit, a client that
 /// stops reading would pin a snapshot for ever.
-const SEND_TIMEOUT: Duration = Duration::from_secs(600);
+const SEND_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Serves the requests of `quorate check`.
 pub struct CheckService {

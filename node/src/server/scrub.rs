@@ -16,10 +16,10 @@ use crate::http::NodeStatus;
 /// than 1 % of a core and of the disk's time.
 const PAUSE_PER_WORK: u32 = 120;
 /// Limits the pause after a piece that has stalled.
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// When the first passes begin, unless the interval is shorter.
 const FIRST_VERIFICATION: Duration = Duration::from_secs(60);
-const FIRST_COMPARISON: Duration = Duration::from_secs(600);
+const FIRST_COMPARISON: Duration = Duration::from_mins(10);
 /// How long a failed node waits for a repair, and how often it looks.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 const REPAIR_POLL: Duration = Duration::from_millis(100);

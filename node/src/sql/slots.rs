@@ -32,9 +32,9 @@ const BATCH_BYTES: usize = 4 << 20;
 const LOW_SPACE_BYTES: u64 = 64 << 20;
 /// How far a slot may be behind while any node that stores rows has little free space. The old
 /// versions that it retains, such as the rows of a dropped table, take no room in the journals.
-const LOW_SPACE_AGE: Duration = Duration::from_secs(900);
+const LOW_SPACE_AGE: Duration = Duration::from_mins(15);
 /// The status names a slot that is further behind than this, or than half of `--max-slot-age`.
-const WARNING_AGE: Duration = Duration::from_secs(600);
+const WARNING_AGE: Duration = Duration::from_mins(10);
 
 pub struct SlotConfig {
     pub cluster: Uuid,

@@ -36,7 +36,7 @@ use crate::services::pressure::Pressure;
 
 /// How long a new process may take to send its hello message, and then to load the catalog.
 const HELLO_LIMIT: Duration = Duration::from_secs(30);
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const READY_LIMIT: Duration = Duration::from_mins(2);
 /// How long all processes together may take to report their sessions' activity.
 const ACTIVITY_LIMIT: Duration = Duration::from_secs(2);
 /// How often a process's memory use is sampled: every `MEMORY_TICK` while it uses up to half of its

@@ -63,7 +63,7 @@ impl Default for ProcessorConfig {
             disk_reserve: 0,
             extension_directory: None,
             limits: TransactionLimits::default(),
-            transaction_age: Duration::from_secs(24 * 3_600),
+            transaction_age: Duration::from_hours(24),
             version_retention: Duration::from_secs(330),
             staged_commit_lease: Duration::from_secs(30),
             table_lock_lease: Duration::from_secs(5),

@@ -463,6 +463,8 @@ fn row(statement: &Statement, times: &Times) -> Row {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -475,7 +477,7 @@ mod tests {
         assert_eq!(rows.len(), 2);
         let own =
             rows.iter().find(|row| matches!(row[0], Datum::Oid(10))).expect("a row of user 10");
-        assert!(matches!(&own[4], Datum::Text(text) if **text == *"select $1"));
+        assert_matches!(&own[4], Datum::Text(text) if **text == *"select $1");
         let number = |at: usize| match own[at] {
             Datum::Int8(value) => value as f64,
             Datum::Float8(value) => value,
@@ -499,9 +501,9 @@ mod tests {
         }
         assert!(child.take().is_empty());
         let statements = node.rows("pg_stat_statements").expect("known");
-        assert!(matches!(statements[0][11], Datum::Int8(3)));
+        assert_matches!(statements[0][11], Datum::Int8(3));
         let relations = node.rows("relation_use").expect("known");
-        assert!(matches!(relations[0][..2], [Datum::Oid(77), Datum::Int8(3)]));
+        assert_matches!(relations[0][..2], [Datum::Oid(77), Datum::Int8(3)]);
     }
 
     #[test]

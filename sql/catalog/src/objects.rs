@@ -600,7 +600,7 @@ fn operator_oid(
 ) -> SqlResult<Oid> {
     let missing =
         || undefined(sqlstate::UNDEFINED_FUNCTION, format!("operator does not exist: {text}"));
-    let plain = text.strip_prefix("pg_catalog.").unwrap_or(text);
+    let plain = text.trim_prefix("pg_catalog.");
     if with_arguments {
         let (name, types) = signature(catalog, context, plain, true)?;
         if types.len() == 1 {

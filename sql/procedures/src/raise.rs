@@ -94,7 +94,7 @@ fn unquote(written: &str) -> String {
         return written[tag..written.len().saturating_sub(tag).max(tag)].to_owned();
     }
     let inside = &written.trim_start_matches(['e', 'E'])[1..];
-    inside.strip_suffix('\'').unwrap_or(inside).replace("''", "'")
+    inside.trim_suffix('\'').replace("''", "'")
 }
 
 /// Counts the placeholders in a format. With `has_escapes`, as in `E''`, a percent sign may be

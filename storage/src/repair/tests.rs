@@ -3,6 +3,7 @@
 
 mod holes;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -188,7 +189,7 @@ impl Run<'_> {
         }
         let collected =
             self.nodes[node].collect(*[0, 5, u64::MAX].choose(&mut self.random).expect("three"));
-        assert!(matches!(collected, Ok(_) | Err(EngineError::BadBlock { .. })), "{collected:?}");
+        assert_matches!(collected, Ok(_) | Err(EngineError::BadBlock { .. }));
         self.nodes[node].persist().expect("flushed");
     }
 
@@ -220,7 +221,7 @@ impl Run<'_> {
         let storage = self.nodes[node].clone();
         for _ in 0..6 {
             let lost = repair(&storage).lost_ranges();
-            assert!(matches!(lost, Ok(_) | Err(EngineError::BadBlock { .. })), "{lost:?}");
+            assert_matches!(lost, Ok(_) | Err(EngineError::BadBlock { .. }));
             for range in lost.unwrap_or_default() {
                 let space = range.space;
                 let Ok((mut fetch, _pin)) = repair(&storage).fetch(range) else {

@@ -1,5 +1,6 @@
 //! The read contract of MVCC storage. Checks: I2.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -54,10 +55,10 @@ fn read_sees_the_version_at_its_timestamp() {
         for (tau, expected) in expected.into_iter().chain([(30, None), (40, Some("z"))]) {
             assert_eq!(value(&storage, b"a", tau).as_deref(), expected.map(str::as_bytes), "{tau}");
         }
-        assert!(matches!(
+        assert_matches!(
             storage.get(b"a", Timestamp(41)),
             Err(ReadError::NotYet { watermark: Timestamp(40) })
-        ));
+        );
         let keys = [Bytes::from_static(b"a\0"), Bytes::from_static(b"none")];
         let several = storage.multi_get(&keys, Timestamp(40)).expect("reads");
         assert_eq!(several, vec![Some(Bytes::from_static(b"other")), None]);
@@ -236,7 +237,7 @@ fn scan_applies_filter_and_limit() {
         let row = b"row".as_slice();
         assert_eq!(found, vec![(0, projected), (2, row), (4, projected), (6, row), (8, projected)]);
         let mut cursor = storage.scan(request(0, None, Direction::Descending)).expect("opens");
-        assert!(matches!(cursor.next_batch(&mut rows, 3), Err(ReadError::Filter(_))));
+        assert_matches!(cursor.next_batch(&mut rows, 3), Err(ReadError::Filter(_)));
     });
 }
 
@@ -332,10 +333,10 @@ fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
         put(&storage, 3_000, vec![]);
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 3, "the versions of 100 to 300");
         assert_eq!(value(&storage, b"k", 450).as_deref(), Some(400u64.to_be_bytes().as_slice()));
-        assert!(matches!(
+        assert_matches!(
             storage.get(b"k", Timestamp(449)),
             Err(ReadError::TooOld { oldest: Timestamp(450) })
-        ));
+        );
         assert!(scan(&*storage, b"", b"z", 449, Direction::Ascending, 9).is_err());
         drop(pin);
         assert_eq!(storage.collect(u64::MAX).expect("collects"), 8, "the rest and the deletion");
@@ -349,7 +350,7 @@ fn gc_keeps_old_versions_only_while_a_pinned_snapshot_needs_them() {
         assert_eq!(engine.get(Space::Latest, b"k"), Ok(None), "the deletion is gone too");
         drop(storage);
         let storage = open(engine.clone());
-        assert!(matches!(storage.get(b"k", Timestamp(1_000)), Err(ReadError::TooOld { .. })));
+        assert_matches!(storage.get(b"k", Timestamp(1_000)), Err(ReadError::TooOld { .. }));
     });
 }
 
@@ -424,7 +425,7 @@ fn row_layout_is_read_and_is_converted_by_the_first_write() {
     put(&storage, 30, vec![write(b"k", Some(b"3"))]);
     storage.persist().expect("persists");
     let refused = Storage::open(base.clone(), StorageOptions::default());
-    assert!(matches!(refused.err(), Some(EngineError::Corrupt(_))));
+    assert_matches!(refused.err(), Some(EngineError::Corrupt(_)));
 
     // A copy has versions in both forms.
     let (copied, mut copy) = (Arc::new(MemoryEngine::new()), open(tiny_pages(base)).copy_out());
@@ -516,8 +517,8 @@ fn full_disk_is_retryable_and_engine_failure_is_fatal() {
     put(&storage, 10, vec![write(b"k", Some(b"1"))]);
     let next = delivery(vec![transaction(20, vec![write(b"k", Some(b"2"))])], 20, 20);
     *engine.failure.lock() = Some(EngineError::Full { free_bytes: 0, needed_bytes: 1 });
-    assert!(matches!(storage.apply(&next), Err(ApplyError::Retry { .. })));
-    assert!(matches!(storage.condition(), Condition::Full { .. }));
+    assert_matches!(storage.apply(&next), Err(ApplyError::Retry { .. }));
+    assert_matches!(storage.condition(), Condition::Full { .. });
     assert_eq!(value(&storage, b"k", 10).as_deref(), Some(b"1".as_slice()));
     *engine.failure.lock() = None;
     storage.apply(&next).expect("applies");
@@ -525,7 +526,7 @@ fn full_disk_is_retryable_and_engine_failure_is_fatal() {
     assert_eq!(value(&storage, b"k", 20).as_deref(), Some(b"2".as_slice()));
     *engine.failure.lock() = Some(EngineError::Fatal("broken".to_owned()));
     let next = delivery(vec![transaction(30, vec![write(b"k", Some(b"3"))])], 30, 30);
-    assert!(matches!(storage.apply(&next), Err(ApplyError::Fatal { .. })));
+    assert_matches!(storage.apply(&next), Err(ApplyError::Fatal { .. }));
     *engine.failure.lock() = None;
     assert!(
         matches!(storage.apply(&next), Err(ApplyError::Fatal { .. })),
@@ -543,9 +544,9 @@ fn invalid_records_are_reported_as_corruption() {
     batch.put(Space::Latest, b"k", &[b"short"]);
     batch.put(Space::Meta, b"applied", &[b"\x07nonsense"]);
     engine.write(&batch).expect("writes");
-    assert!(matches!(storage.get(b"k", Timestamp(10)), Err(ReadError::Corrupt(_))));
+    assert_matches!(storage.get(b"k", Timestamp(10)), Err(ReadError::Corrupt(_)));
     let opened = Storage::open(engine, StorageOptions::default());
-    assert!(matches!(opened.err(), Some(EngineError::Corrupt(_))));
+    assert_matches!(opened.err(), Some(EngineError::Corrupt(_)));
 }
 
 /// These ids do not tell their time, so each is queued too.
@@ -613,8 +614,7 @@ fn idle_storage_does_not_keep_reporting_durable_journal_positions() {
 /// No pause ends during the test, so only the size of the writes can cause a checkpoint.
 #[test]
 fn checkpoint_follows_the_volume_of_the_writes() {
-    let options =
-        StorageOptions { persist_every: Duration::from_secs(3_600), ..Default::default() };
+    let options = StorageOptions { persist_every: Duration::from_hours(1), ..Default::default() };
     let storage = open_storage(tiny_pages(Arc::new(MemoryEngine::new())), options);
     let events = RecordedEvents::default();
     let _maintenance = Maintenance::start(storage.clone(), events.clone()).expect("starts");
@@ -646,6 +646,6 @@ fn panic_on_the_maintenance_thread_fails_storage() {
     let _maintenance =
         Maintenance::start(storage.clone(), PanickingEvents(sender)).expect("starts");
     assert_eq!(failures.recv(), Ok(EngineError::Fatal("panic: a broken invariant".to_owned())));
-    assert!(matches!(storage.condition(), Condition::Failed { .. }));
+    assert_matches!(storage.condition(), Condition::Failed { .. });
     assert!(storage.apply(&delivery(vec![], 7, 7)).is_err());
 }

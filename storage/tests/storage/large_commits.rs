@@ -1,5 +1,6 @@
 //! Commits that supersede more than fits in one batch, also with a failure after each part. Checks: I2.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -108,7 +109,7 @@ fn apply_with_failures(commits: Vec<DecidedTransaction>) -> (Vec<i64>, usize) {
             assert!(batches > 2, "the commit is written in parts");
             break;
         }
-        assert!(matches!(result, Err(ApplyError::Retry { .. })), "{result:?}");
+        assert_matches!(result, Err(ApplyError::Retry { .. }));
         if batches % 2 == 0 {
             storage = open_storage(engine.clone(), short_retention(1_000));
             assert_eq!(storage.watermark(), Timestamp(10));
@@ -197,7 +198,7 @@ fn repeated_delivery_adds_nothing_to_the_buffer_while_merges_fail() {
     let commits = delivery((0..ROWS).map(commit).collect(), 1_000, 20);
     engine.batches_left.store(0, Ordering::Relaxed);
     let watermarks = [(); 3].map(|()| {
-        assert!(matches!(storage.apply(&commits), Err(ApplyError::Retry { .. })));
+        assert_matches!(storage.apply(&commits), Err(ApplyError::Retry { .. }));
         storage.watermark()
     });
     assert_eq!(watermarks, [watermarks[0]; 3]);

@@ -2,6 +2,7 @@
 //!
 //! Checks: I2
 
+use std::assert_matches;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -137,7 +138,7 @@ fn released_scan_resumes_at_its_snapshot_after_garbage_collection() {
         }
         assert_whole(rows, direction);
         storage.collect(u64::MAX).expect("collects");
-        assert!(matches!(storage.get(&key(0), Timestamp(10)), Err(ReadError::TooOld { .. })));
+        assert_matches!(storage.get(&key(0), Timestamp(10)), Err(ReadError::TooOld { .. }));
     }
 }
 
@@ -208,7 +209,7 @@ fn released_scan_continues_on_another_replica_after_its_slots_are_dropped() {
         here.release_paused_scans();
         while cursor.next_batch(&mut rows, 100).expect("reads") {}
         assert_whole(rows, direction);
-        assert!(matches!(local.next_batch(&mut Vec::new(), 1), Err(ReadError::NotHeld)));
+        assert_matches!(local.next_batch(&mut Vec::new(), 1), Err(ReadError::NotHeld));
     }
 }
 

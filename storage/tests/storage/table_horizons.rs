@@ -1,5 +1,6 @@
 //! A stalled replication slot holds the old versions only of the tables that it needs.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -78,7 +79,7 @@ impl Node {
             let value = storage.get(&key(table, 0), Timestamp(*tau));
             let rows = scan(storage, &start, &end, *tau, Direction::Ascending, 8);
             if matches!(value, Err(ReadError::TooOld { .. })) {
-                assert!(matches!(rows, Err(ReadError::TooOld { .. })));
+                assert_matches!(rows, Err(ReadError::TooOld { .. }));
                 return false;
             }
             assert_eq!(value.expect("read").as_deref(), Some(&tau.to_be_bytes()[..]));

@@ -26,7 +26,7 @@ use self::usage::{PERIODS, Period, Sample};
 use crate::cluster::{Result, interrupted};
 use crate::disk::temporary_folder;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 const WAL_FILL_MIB: usize = 48;
 const SAMPLES_PER_PERIOD: u32 = 120;
 

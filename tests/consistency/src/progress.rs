@@ -16,7 +16,7 @@ const COMMITS_PER_SECOND: u64 = 15;
 /// is extended until its workloads have made their required commits and conflicts.
 const MAX_OVERTIME: Duration = Duration::from_secs(60);
 /// A `Length::Counts` run fails if it has not reached its counts within this time.
-const COUNTED_DEADLINE: Duration = Duration::from_secs(240);
+const COUNTED_DEADLINE: Duration = Duration::from_mins(4);
 /// In a `Length::Counts` run, each workload must make this many commits before the first fault, and
 /// between the starts of two consecutive faults.
 const COMMITS_PER_FAULT: u64 = 4;

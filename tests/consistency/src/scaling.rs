@@ -35,7 +35,7 @@ use crate::proxy::ProxyControl;
 use crate::scenarios::Availability;
 
 const ZONES: usize = 3;
-const LIMIT: Duration = Duration::from_secs(300);
+const LIMIT: Duration = Duration::from_mins(5);
 /// The pause between two requests for the status, which is expensive with many nodes.
 const STATUS_PAUSE: Duration = Duration::from_millis(200);
 const SEEDED: &str = "quorate_replication_seeded_bytes_total";

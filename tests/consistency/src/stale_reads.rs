@@ -37,7 +37,7 @@ use crate::workload::{self, Work, Workload};
 /// trusting its wall clock once the clock differs too much from cluster time. The limit is 500 ms
 /// plus twice the node's clock error bound.
 const LAG: Duration = Duration::from_millis(500);
-const DEADLINE: Duration = Duration::from_secs(120);
+const DEADLINE: Duration = Duration::from_mins(2);
 const WRITER: usize = 0;
 const READER: usize = 1;
 

@@ -19,7 +19,7 @@ use super::wire::{Address, Connection};
 
 /// How long a server may take to answer its first query.
 const START_LIMIT: Duration = Duration::from_secs(60);
-const DIVISION_LIMIT: Duration = Duration::from_secs(180);
+const DIVISION_LIMIT: Duration = Duration::from_mins(3);
 
 /// Makes Quorate plan again at each hit in its plan cache, and fail with XX000 if the plans differ.
 /// It is on unless the caller turns it off.

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use crate::process::{Server, instead_of_root, output};
 
 /// How long a server may take to start, including crash recovery on a busy machine.
-const READY_LIMIT: Duration = Duration::from_secs(300);
+const READY_LIMIT: Duration = Duration::from_mins(5);
 
 /// One installation of PostgreSQL's programs.
 pub struct Programs {

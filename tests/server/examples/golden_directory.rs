@@ -324,8 +324,8 @@ async fn failover(mut deployment: Deployment, archive: &str) {
 /// Writes the golden archive of a node whose id counters have wrapped around, and whose slot is two
 /// hours behind. Its clock passes the start of 2040, from when transaction ids rise half as fast.
 async fn counters(mut deployment: Deployment, archive: &str) {
-    const YEAR_2040: Duration = Duration::from_secs(2_208_988_800);
-    const HOUR: Duration = Duration::from_secs(3_600);
+    const YEAR_2040: Duration = Duration::from_hours(613_608);
+    const HOUR: Duration = Duration::from_hours(1);
     deployment.set_clock(UNIX_EPOCH + YEAR_2040 - HOUR);
     let mut node = deployment.prepare("node", false, &HOMES);
     let options = &mut node.options_mut().more;

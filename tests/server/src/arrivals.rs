@@ -171,7 +171,7 @@ impl Clients {
     pub async fn closed_loop(&self, clients: usize, is_done: impl Fn() -> bool) {
         let client = async || {
             while !is_done() {
-                self.attempt(Duration::from_secs(600)).await;
+                self.attempt(Duration::from_mins(10)).await;
             }
         };
         futures::future::join_all((0..clients).map(|_| client())).await;

@@ -24,7 +24,7 @@ pub const ACCOUNTS: i64 = 64;
 const WRITERS_PER_NODE: u64 = 2;
 /// How many more acknowledged transfers [`Load::progress`] waits for.
 const PROGRESS_TRANSFERS: u64 = 30;
-const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
+const PROGRESS_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(2);
 const START_BALANCE: i64 = 1_000;
 
 /// Creates the tables, empty.

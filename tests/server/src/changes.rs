@@ -13,7 +13,7 @@ use crate::writers::{Model, WriteStats, Writers};
 /// The maximum number of attempts at a schema change. An attempt can fail with 40001 because of
 /// concurrent DDL.
 const TRIES: usize = 5;
-const JOB_LIMIT: Duration = Duration::from_secs(900);
+const JOB_LIMIT: Duration = Duration::from_mins(15);
 /// Commits that the writers must make before a change, and again after it.
 const WARM_COMMITS: u64 = 100;
 

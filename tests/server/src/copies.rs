@@ -9,7 +9,7 @@ use crate::global::try_rows;
 use crate::server::{Options, Server};
 use crate::wait::poll_async;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_mins(3);
 const PAUSE: Duration = Duration::from_millis(200);
 const WINDOWS: &str = "select earliest, latest from sys.backups where kind = 'continuous'";
 

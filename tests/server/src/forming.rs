@@ -8,7 +8,7 @@ use crate::server::{Options, Server, http_get};
 use crate::wait::{poll, poll_with_backoff};
 
 const FORMED_LIMIT: Duration = Duration::from_secs(60);
-pub const PLACED_LIMIT: Duration = Duration::from_secs(180);
+pub const PLACED_LIMIT: Duration = Duration::from_mins(3);
 
 /// Lengthens the election timeout and the leases, so that a machine stall of up to ten seconds
 /// causes no election and no lock expiry. Use it in tests that do not depend on elections or on

@@ -19,7 +19,7 @@ use crate::wait::poll;
 const CLIENTS: u64 = 2;
 const RUN_SECONDS: &str = "3";
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(2);
 pub const ROWS: &str = "insert into pgbench_branches values (1, 0);
     insert into pgbench_tellers select generate_series(1, 10), 1, 0;
     insert into pgbench_accounts select generate_series(1, 5000), 1, 0";

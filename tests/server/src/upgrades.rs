@@ -29,7 +29,7 @@ pub const LATEST_FORMAT: u32 = 10;
 pub const OLDEST_VERSION: u32 = 6;
 pub const OLDEST_FORMAT: u32 = 9;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 /// The pause between connection attempts and between transfers. Without it, the client would take a
 /// core away from the nodes that are restarting.
 const PAUSE: Duration = Duration::from_millis(50);

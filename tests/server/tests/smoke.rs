@@ -11,7 +11,7 @@ use tests::connect::{connect, rows};
 use tests::wait::{poll, poll_async};
 use tests::{Options, Server, command, forming};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_survive_a_leader_kill_and_restore_from_backup() {

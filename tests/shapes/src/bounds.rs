@@ -32,7 +32,7 @@ pub const SLOW_SYNC: Duration = Duration::from_millis(3);
 /// `--version-retention`.
 pub const RETENTION: Duration = Duration::from_secs(3);
 /// How long after the retention the bounds on disk space must hold.
-pub const RECLAIM_LIMIT: Duration = Duration::from_secs(120);
+pub const RECLAIM_LIMIT: Duration = Duration::from_mins(2);
 /// Storage may take this multiple of the live data, plus [`STORAGE_SLACK`].
 pub const SPACE_FACTOR: f64 = 1.5;
 pub const STORAGE_SLACK: u64 = 256 * MIB;
@@ -54,5 +54,5 @@ pub const BYSTANDER_LIMIT: Duration = Duration::from_secs(90);
 /// How long a node may refuse their statements for lack of resources.
 pub const REFUSAL_LIMIT: Duration = Duration::from_secs(20);
 /// A step of a shape that takes longer than this hangs.
-pub const STEP_LIMIT: Duration = Duration::from_secs(30 * 60);
-pub const RESTART_LIMIT: Duration = Duration::from_secs(10 * 60);
+pub const STEP_LIMIT: Duration = Duration::from_mins(30);
+pub const RESTART_LIMIT: Duration = Duration::from_mins(10);

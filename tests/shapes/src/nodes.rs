@@ -30,7 +30,7 @@ const PAGES_LOADED: &str = "quorate_storage_row_cache_spans_total";
 const TICKS_PER_SECOND: f64 = 100.0;
 const QUOTED_LOG_LINES: usize = 3;
 /// How long a node may take to answer a request for its metrics.
-const METRICS_LIMIT: Duration = Duration::from_secs(120);
+const METRICS_LIMIT: Duration = Duration::from_mins(2);
 
 pub struct Nodes {
     // Fields are dropped in this order, so the nodes end before their disks are unmounted.

@@ -55,7 +55,7 @@ fn place(path: &Path, green_dir: &Path) -> PathBuf {
     let real = resolved(path);
     match data_directory_of(&real).and_then(|root| real.strip_prefix(root).ok()) {
         Some(inner) => {
-            let inner = inner.strip_prefix(CONFIGURATION).unwrap_or(inner).components();
+            let inner = inner.trim_prefix(CONFIGURATION).components();
             let inner = inner.filter(|part| matches!(part, Component::Normal(_)));
             green_dir.join(CONFIGURATION).join(PathBuf::from_iter(inner))
         }

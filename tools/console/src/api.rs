@@ -14,7 +14,6 @@
 //! All but `GET mode` and `POST session` need `Authorization: Bearer TOKEN`, and first confirm that
 //! the role may still sign in.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +85,7 @@ impl ApiState {
         ApiState { host, sessions, logins, collector: Mutex::default() }
     }
 
-    pub async fn expire_sessions(&self) -> Infallible {
+    pub async fn expire_sessions(&self) -> ! {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             self.sessions.expire(Instant::now());

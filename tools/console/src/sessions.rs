@@ -14,8 +14,8 @@ use crate::error::ApiError;
 use crate::session::Session;
 
 const MAXIMUM_SESSIONS: usize = 64;
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-const MAXIMUM_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(30);
+const MAXIMUM_AGE: Duration = Duration::from_hours(12);
 
 /// The limit on concurrent sign-ins. A sign-in is expensive for the node, because the console
 /// derives the SCRAM key from the password there. An SQL client does that work on its own machine.

@@ -57,7 +57,7 @@ impl FromStr for Bandwidth {
 
     fn from_str(text: &str) -> Result<Bandwidth, &'static str> {
         let text = text.to_ascii_lowercase();
-        let text = text.strip_suffix("/s").unwrap_or(&text);
+        let text = text.trim_suffix("/s");
         let in_unit = |(unit, bits): (&str, f64)| {
             Some(text.strip_suffix(unit)?.trim().parse::<f64>().ok()? * bits)
         };

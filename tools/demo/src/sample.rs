@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// How long a statement is retried. Statements can fail at first, because journal leaders may still
 /// be moving, and an overloaded machine causes elections.
-const RETRY_LIMIT: Duration = Duration::from_secs(120);
+const RETRY_LIMIT: Duration = Duration::from_mins(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sample data. The script is idempotent, because an attempt with an unknown outcome is retried.

@@ -33,7 +33,7 @@ use crate::routes::{Backend, NodeKey, Routes, Service};
 const ABANDON_AFTER: Duration = Duration::from_secs(8);
 /// How long the endpoint keeps polling an address that does not answer and that no node lists in
 /// its topology.
-const FORGET_AFTER: Duration = Duration::from_secs(600);
+const FORGET_AFTER: Duration = Duration::from_mins(10);
 const MAXIMUM_ADDRESSES: usize = 1_024;
 
 /// Why the router ignores the topology document that a node returned.

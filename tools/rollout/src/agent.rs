@@ -26,7 +26,7 @@ use crate::policy::Service;
 
 pub const SUBCOMMAND: &str = "rollout-agent";
 /// The timeout of a restart command, which includes stopping the node.
-pub const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
+pub const RESTART_TIMEOUT: Duration = Duration::from_mins(5);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CRASH_METRICS: [&str; 2] =
     ["quorate_session_panics_total ", "quorate_query_processor_crashes_total "];

@@ -112,7 +112,7 @@ pub struct Gates {
 impl Default for Gates {
     fn default() -> Gates {
         Gates {
-            timeout: Duration::from_secs(120),
+            timeout: Duration::from_mins(2),
             drain: Duration::from_secs(60),
             settle: Duration::from_secs(5),
             grace: Duration::from_secs(30),
@@ -246,6 +246,8 @@ fn node(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const POLICY: &str = r#"binary = "new/quorate"
@@ -313,7 +315,7 @@ nodes = [
             let error = parse(&text).expect_err(wrong).to_string();
             assert!(error.starts_with(expected), "{wrong}: {error}");
         }
-        assert!(matches!(parse(""), Err(PolicyError::Missing("ring"))));
+        assert_matches!(parse(""), Err(PolicyError::Missing("ring")));
         let binary = Policy::parse(b"\n\xff", Path::new("/")).expect_err("not text");
         assert_eq!(binary.to_string(), "line 2: the file is not UTF-8");
     }

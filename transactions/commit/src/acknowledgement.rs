@@ -149,6 +149,7 @@ impl Future for Acknowledgement {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::task::Wake;
 
@@ -186,7 +187,7 @@ mod tests {
         assert_eq!(count.0.load(Ordering::Relaxed), 0, "decided, but not visible");
         sender.send(()).expect("the receiver is alive");
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert!(matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7)))));
+        assert_matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7))));
     }
 
     #[test]
@@ -195,7 +196,7 @@ mod tests {
         let (mut decision, mut acknowledgement) = channel();
         let visible = Box::pin(std::future::ready(Ok(())));
         report(&decision.state.take().expect("not reported yet"), Ok((Timestamp(7), visible)));
-        assert!(matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7)))));
+        assert_matches!(poll(&mut acknowledgement, &count), Poll::Ready(Ok(Timestamp(7))));
     }
 
     #[test]
@@ -206,6 +207,6 @@ mod tests {
         drop(decision);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         let outcome = poll(&mut acknowledgement, &count);
-        assert!(matches!(outcome, Poll::Ready(Err(CommitFailure::Unknown { .. }))));
+        assert_matches!(outcome, Poll::Ready(Err(CommitFailure::Unknown { .. })));
     }
 }

@@ -172,6 +172,7 @@ pub(crate) async fn decide(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use parking_lot::Mutex;
@@ -249,7 +250,7 @@ mod tests {
     async fn commit_with_expired_shard_votes_is_retried_under_a_new_id() {
         let (result, attempts) =
             run(2, Refusal::Expired, Outcome::Committed { tau_commit: Timestamp(7) }).await;
-        assert!(matches!(result, Ok(Timestamp(7))));
+        assert_matches!(result, Ok(Timestamp(7)));
         assert!(attempts.len() == 3 && attempts[0] != attempts[1] && attempts[1] != attempts[2]);
     }
 
@@ -257,7 +258,7 @@ mod tests {
     async fn commit_is_retried_a_limited_number_of_times_and_never_after_a_permanent_refusal() {
         let (result, attempts) =
             run(usize::MAX, Refusal::Expired, Outcome::Refused(Refusal::Expired)).await;
-        assert!(matches!(result, Err(CommitFailure::Refused(Refusal::Expired))));
+        assert_matches!(result, Err(CommitFailure::Refused(Refusal::Expired)));
         assert_eq!(attempts.len(), TRIES);
         for known in &attempts {
             assert!(attempts.iter().all(|other| known.attempts().any(|id| id == *other)));
@@ -283,8 +284,8 @@ mod tests {
             crate::interruptible::commit(acknowledgement, || Err(crate::errors::rows_reclaimed())),
             decide(&commit, TRIES, None, request, None, || decision.is_abandoned()),
         );
-        assert!(matches!(reported, Err(CommitFailure::Unknown { .. })));
-        assert!(matches!(decided, Err(CommitFailure::Refused(Refusal::Expired))));
+        assert_matches!(reported, Err(CommitFailure::Unknown { .. }));
+        assert_matches!(decided, Err(CommitFailure::Refused(Refusal::Expired)));
         assert_eq!(commit.attempts.lock().len(), 1);
     }
 
@@ -300,11 +301,11 @@ mod tests {
         assert!(matches!(result, Ok(Timestamp(7))) && attempts.len() == LEADER_TRIES);
         assert!((2_000..2_500).contains(&begun.elapsed().as_millis()), "the clock is simulated");
         let (result, attempts) = run(LEADER_TRIES, fenced.clone(), committed).await;
-        assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == fenced));
+        assert_matches!(result, Err(CommitFailure::Refused(last)) if last == fenced);
         assert_eq!(attempts.len(), LEADER_TRIES);
         let conflict = Refusal::Data { table, key, winner: Some(holder) };
         let (result, attempts) = run(1, fenced, Outcome::Refused(conflict.clone())).await;
-        assert!(matches!(result, Err(CommitFailure::Refused(last)) if last == conflict));
+        assert_matches!(result, Err(CommitFailure::Refused(last)) if last == conflict);
         assert_eq!(attempts.len(), 2);
     }
 

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use crate::{Error, KeySource, Location, Result};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 const DEFAULT_RETENTION_DAYS: u32 = 7;
 
 const DESTINATION: &str = "destination";

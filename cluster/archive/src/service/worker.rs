@@ -22,8 +22,8 @@ const IDLE_NANOS: u64 = 2_500_000_000;
 const HEARTBEAT_COMMIT_NANOS: u64 = 600 * 1_000_000_000;
 /// How often a node that is not the archiver checks that it could open the archive.
 /// `S3_PROBE_INTERVAL` applies instead for S3, and `PROBE_RETRY` after a failed check.
-const PROBE_INTERVAL: Duration = Duration::from_secs(600);
-const S3_PROBE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+const PROBE_INTERVAL: Duration = Duration::from_mins(10);
+const S3_PROBE_INTERVAL: Duration = Duration::from_hours(6);
 const PROBE_RETRY: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 

@@ -3,6 +3,7 @@
 
 mod refusals;
 
+use std::assert_matches;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -140,7 +141,7 @@ fn throttled_upload_is_reported_as_failing_until_it_succeeds() {
         assert_eq!(server.bucket.create(name, BODY.into()), Ok(true));
     }
     let last = server.seen.lock().pop();
-    assert!(matches!(&last, Some(Activity::Failing(cause)) if cause.contains("503")), "{last:?}");
+    assert_matches!(&last, Some(Activity::Failing(cause)) if cause.contains("503"));
     assert_eq!(server.bucket.activity(), Activity::Idle);
 }
 

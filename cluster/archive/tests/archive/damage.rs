@@ -1,5 +1,6 @@
 //! Deletes and corrupts each object of a small archive in turn, and checks restores and repairs.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -277,10 +278,10 @@ fn archiver_takeover_of_a_damaged_archive_preserves_restore_points() {
             // the right rows, which `restore` asserts.
             for (target, _) in &sample.targets {
                 let restored = sample.restore(&archive, target);
-                assert!(matches!(
+                assert_matches!(
                     restored,
                     Ok(_) | Err(Error::Unrestorable { .. } | Error::Invalid(_))
-                ));
+                );
             }
         }
     }

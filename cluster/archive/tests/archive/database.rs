@@ -22,7 +22,7 @@ use types::{Datum, oid};
 use uuid::Uuid;
 
 pub const SECOND: u64 = 1_000_000_000;
-pub const DAY: Duration = Duration::from_secs(86_400);
+pub const DAY: Duration = Duration::from_hours(24);
 pub const START: Timestamp = Timestamp(1_800_000_000 * SECOND);
 pub const KEYS: u8 = 40;
 const JOURNALS: usize = 3;

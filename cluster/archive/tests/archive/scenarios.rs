@@ -1,6 +1,7 @@
 //! Scenario tests of the archive, one for each hazard: rows that must not be archived, gaps, idle
 //! time, damage, races and interrupted restores.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use archive::restore::{clone, restore};
@@ -255,7 +256,7 @@ fn stalled_archiver_cannot_corrupt_its_successors_archive() {
             );
             fixture.run(rounds, 1, 1);
         });
-        assert!(matches!(settle(&stalled, DAY), Ok(()) | Err(Error::Fenced)));
+        assert_matches!(settle(&stalled, DAY), Ok(()) | Err(Error::Fenced));
         store.heal();
         let mut fixture = fixture.lock();
         fixture.run(1, 1, 1);
@@ -295,7 +296,7 @@ fn interrupted_restore_pins_its_archive_data_and_resumes() {
     let failed = restore(&fixture.open(), "r", at, &engine(&target), &|_| true, &mut |_| {
         store.fail_after(0, Fault::Lost)
     });
-    assert!(matches!(failed, Err(Error::Unavailable(_))));
+    assert_matches!(failed, Err(Error::Unavailable(_)));
     store.heal();
     fixture.open().pin("abandoned", PinKind::Restore, at.previous()).expect("pinned");
     fixture.run(2, 3, 2 * 86_400);
@@ -332,7 +333,7 @@ fn verify_detects_a_restore_that_differs_from_the_cluster() {
     let verify =
         |digest| check_restore(&fixture.open(), at, digest, engine(&folder()), &mut |_| {});
     assert_eq!((verify(Some(digest)), verify(None)), (Ok(digest), Ok(digest)));
-    assert!(matches!(verify(Some(Digest { hash: 0, ..digest })), Err(Error::Inconsistent(_))));
+    assert_matches!(verify(Some(Digest { hash: 0, ..digest })), Err(Error::Inconsistent(_)));
 }
 
 /// The rows stay deleted after garbage collection, after a restart and in a copy of the storage.
@@ -343,7 +344,7 @@ fn rows_deleted_in_a_clone_do_not_reappear() {
     clone(&archive, "c", at, &engine(&target)).expect("clones");
     let open = || open_clone(&archive, "c", Arc::new(engine(&target))).expect("opens");
     let mut cloned = Database::on(open(), at, fixture.database.state_at(at).clone());
-    assert!(matches!(cloned.storage.get(&key(0), at.previous()), Err(ReadError::TooOld { .. })));
+    assert_matches!(cloned.storage.get(&key(0), at.previous()), Err(ReadError::TooOld { .. }));
     for number in 0..KEYS / 2 {
         cloned.now = cloned.now.next();
         cloned.write(0, number, None);
@@ -382,7 +383,7 @@ fn clone_returns_a_retryable_error_while_its_archive_is_unavailable() {
         DeliveredTransaction::new(protocol::JournalId(0), entry, 0).into_iter().collect();
     let delivery = Delivery { transactions, watermark: at.next(), positions: Vec::new() };
     fixture.store.fail_after(0, Fault::Lost);
-    assert!(matches!(storage.apply(&delivery), Err(ApplyError::Retry { .. })));
+    assert_matches!(storage.apply(&delivery), Err(ApplyError::Retry { .. }));
     fixture.store.heal();
     assert_eq!(storage.apply(&delivery), Ok(()));
 }

@@ -19,7 +19,7 @@ fn set_seeding(database: &mut Database, archiver: &Archiver, is_seeding: bool) -
     database.commit(0, vec![write], Vec::new());
     database.now = at.plus_nanos(SECOND);
     database.deliver();
-    settle(archiver, Duration::from_secs(3_600)).expect("archives");
+    settle(archiver, Duration::from_hours(1)).expect("archives");
     at
 }
 

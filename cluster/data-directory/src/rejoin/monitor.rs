@@ -25,7 +25,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed copy doubles up to this limit.
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The pause after a copy that this node's disk could not store.
-const DISK_PAUSE: Duration = Duration::from_secs(600);
+const DISK_PAUSE: Duration = Duration::from_mins(10);
 /// A node that should have rejoined its old cluster may create a new cluster by mistake. The node
 /// abandons the new cluster only if it learns of the mistake within this time after startup. The
 /// members of the old cluster report the mistake much sooner, so a cluster that has run for longer
@@ -210,7 +210,7 @@ impl Monitor<'_> {
     /// Periodically sends a [`Claim`] to the address of each unreachable member. The claim says
     /// that the address belongs to this cluster, in case a node there has created a new cluster by
     /// mistake.
-    async fn claim_addresses(&self) -> std::convert::Infallible {
+    async fn claim_addresses(&self) -> ! {
         let membership = self.member.membership();
         loop {
             runtime::ticks::next(CHECK_INTERVAL).await;

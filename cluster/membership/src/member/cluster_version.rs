@@ -38,7 +38,7 @@ const CLUSTER_DELAY: Duration = Duration::from_secs(60);
 /// How long a single-node cluster waits by default before it activates the cluster version of an
 /// upgraded binary. The delay is long, because it is the operator's only chance to test the new
 /// binary while a rollback is still possible.
-const LONE_NODE_DELAY: Duration = Duration::from_secs(3_600);
+const LONE_NODE_DELAY: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Request {

@@ -1,5 +1,6 @@
 //! Tests of the conversion, on folders that fjall has written.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use fjall::PersistMode;
@@ -95,7 +96,7 @@ fn damaged_manifest_stops_the_conversion_before_anything_is_deleted() {
     let current = folder.path().join("keyspaces/1/current");
     let intact = fs::read(&current).unwrap();
     fs::write(&current, vec![0; intact.len()]).unwrap();
-    assert!(matches!(convert(folder.path()), Err(EngineError::Corrupt(_))));
+    assert_matches!(convert(folder.path()), Err(EngineError::Corrupt(_)));
     fs::write(&current, intact).unwrap();
     assert_eq!(converted_rows(folder.path()), expected);
 }

@@ -200,6 +200,8 @@ impl<'a> RowView<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use types::oid;
 
     use super::*;
@@ -261,7 +263,7 @@ mod tests {
     fn delta_changes_a_counter_beside_a_reference() {
         let (row, reference, _) = stored("abc");
         let sum = add_to_columns(&row, [(1, 5)]).expect("a counter");
-        assert!(matches!(view(&sum).get(1, oid::INT8), Ok(Datum::Int8(12))));
+        assert_matches!(view(&sum).get(1, oid::INT8), Ok(Datum::Int8(12)));
         assert_eq!(references(&sum).collect::<Vec<_>>(), [(0, reference)]);
     }
 }

@@ -104,7 +104,7 @@ fn float_body<'a>(text: &'a str, type_name: &str) -> SqlResult<Result<&'a str, f
 fn hexadecimal(text: &str) -> Option<f64> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
     let digits = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X"))?;
     let (digits, exponent) = match digits.split_once(['p', 'P']) {

@@ -60,7 +60,7 @@ fn config_file_values_apply_unless_a_flag_overrides_them() {
     assert_eq!((options.join.join(" "), options.tags.len()), ("db1:7432 db2:9".to_owned(), 2));
     assert_eq!((options.insecure, options.json), (true, false));
     assert_eq!((options.cache, options.disk_reserve), (3 << 29, 1024));
-    assert_eq!(options.backup.archive_retention, Some(Duration::from_secs(35 * 86_400)));
+    assert_eq!(options.backup.archive_retention, Some(Duration::from_hours(840)));
     assert_eq!(options.qp_max_age, Duration::from_millis(1500));
     assert_eq!(options.locality.expect("set").to_string(), "region=eu,zone=1");
     let options = start(file, &["--join", "db3", "--cache=1k"]);

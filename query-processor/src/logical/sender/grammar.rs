@@ -76,7 +76,7 @@ impl<'a> Parser<'a> {
         loop {
             let (part, rest) = self.0.split_once(quote).ok_or_else(syntax_error)?;
             text.push_str(part);
-            self.0 = rest.strip_prefix(quote).unwrap_or(rest);
+            self.0 = rest.trim_prefix(quote);
             if self.0.len() == rest.len() {
                 return Ok(Some(text));
             }

@@ -110,7 +110,7 @@ impl Control {
 fn assignment(line: &str) -> Option<(&str, String)> {
     let (name, rest) = line.split_at(line.find([' ', '\t', '=', '\''])?);
     let rest = rest.trim_start();
-    let rest = rest.strip_prefix('=').unwrap_or(rest).trim_start();
+    let rest = rest.trim_prefix('=').trim_start();
     let Some(quoted) = rest.strip_prefix('\'') else {
         let word = rest.split('#').next()?.trim_end();
         return (!word.is_empty() && !word.contains([' ', '\t'])).then(|| (name, word.to_owned()));

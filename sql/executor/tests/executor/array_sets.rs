@@ -1,5 +1,6 @@
 //! `= ANY` and `<> ALL` on arrays that are hashed after repeated searches.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use executor::evaluate::array_sets::{ArraySets, SEARCHES_BEFORE_HASHING};
@@ -15,7 +16,7 @@ fn hashed_array_ignores_the_padding_of_char_values_only() {
         for _ in 0..SEARCHES_BEFORE_HASHING {
             search();
         }
-        assert!(matches!(search(), Some(Datum::Bool(found)) if found == expected));
+        assert_matches!(search(), Some(Datum::Bool(found)) if found == expected);
     }
 }
 
@@ -33,9 +34,9 @@ fn hashed_array_is_searched_without_the_lock() {
     let search_other = || sets.search(0, &Datum::Int4(7), (65, false), &other);
     for _ in 0..SEARCHES_BEFORE_HASHING {
         assert!(search_other().is_none());
-        assert!(matches!(search(), Some(Datum::Bool(true))));
+        assert_matches!(search(), Some(Datum::Bool(true)));
     }
-    assert!(matches!(search_other(), Some(Datum::Bool(true))));
+    assert_matches!(search_other(), Some(Datum::Bool(true)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Building, filtering and reading batches of rows.
 
+use std::assert_matches;
+
 use executor::Batch;
 use executor::context::internal;
 use types::{Datum, Row, SqlResult};
@@ -65,9 +67,9 @@ fn batch_reader_returns_each_row_once() {
 #[test]
 fn batch_reader_continues_after_a_row_that_was_read_in_place() {
     let mut reader = batch_of(&[&[1, 2], &[3, 4], &[5, 6], &[7, 8]]).into_iter();
-    assert!(matches!(reader.next_slice(), Some([Datum::Int4(1), _])));
-    assert!(matches!(reader.unread().next(), Some([Datum::Int4(3), _])));
-    assert!(matches!(reader.next().as_deref(), Some([Datum::Int4(3), _])));
-    assert!(matches!(reader.next_slice(), Some([Datum::Int4(5), _])));
+    assert_matches!(reader.next_slice(), Some([Datum::Int4(1), _]));
+    assert_matches!(reader.unread().next(), Some([Datum::Int4(3), _]));
+    assert_matches!(reader.next().as_deref(), Some([Datum::Int4(3), _]));
+    assert_matches!(reader.next_slice(), Some([Datum::Int4(5), _]));
     assert_eq!(numbers(&reader.next_batch(9).expect("has rows")), [[7, 8]]);
 }

@@ -1,6 +1,8 @@
 //! Operators return the same rows with a tiny memory budget, which makes them spill, as with a
 //! large one.
 
+use std::assert_matches;
+
 use crate::support::*;
 use planner::plan::{AggregateNode, Operator, Plan, SetKind};
 use types::{Datum, Row};
@@ -86,7 +88,7 @@ fn spilled_aggregation_matches_in_memory() {
         .map(|row| if let Datum::Int4(value) = row[1] { i64::from(value) } else { 0 })
         .sum();
     let all = result.iter().find(|row| matches!(row[3], Datum::Int4(3))).expect("valid");
-    assert!(matches!(all[2], Datum::Int8(sum) if sum == total));
+    assert_matches!(all[2], Datum::Int8(sum) if sum == total);
 }
 
 #[test]

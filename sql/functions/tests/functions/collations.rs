@@ -1,5 +1,7 @@
 //! Sort keys and case mapping under collations.
 
+use std::assert_matches;
+
 use functions::collations::ascii::variant;
 use functions::collations::{
     C, DEFAULT, KeyFormat, LOWER, UPPER, by_name, collator, icu, name_of, of_icu,
@@ -56,8 +58,8 @@ fn case_mapping_follows_turkish_locale() {
     let session = functions::context::NoSession::default();
     let both = [Datum::text("Iiß"), Datum::text("tr")];
     let map = |function| invoke(function, &both, &[oid::TEXT; 2], oid::TEXT, &session);
-    assert!(matches!(map(&UPPER), Ok(Datum::Text(text)) if &*text == "IİSS"));
-    assert!(matches!(map(&LOWER), Ok(Datum::Text(text)) if &*text == "ıiß"));
+    assert_matches!(map(&UPPER), Ok(Datum::Text(text)) if &*text == "IİSS");
+    assert_matches!(map(&LOWER), Ok(Datum::Text(text)) if &*text == "ıiß");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Parsing of cursor statements.
 
+use std::assert_matches;
+
 use procedures::{Direction, Kind, Opened, parse};
 
 fn first(statement: &str) -> Result<Kind, String> {
@@ -49,10 +51,8 @@ fn cursor_arguments_are_positional_or_named() {
     let arguments: Vec<_> =
         arguments.iter().map(|(name, value)| (name.as_deref(), value.text())).collect();
     assert_eq!(arguments, [(None, "1"), (Some("n"), "f(2)")]);
-    assert!(matches!(first("for r in c(1) loop null; end loop;"), Ok(Kind::ForCursor { .. })));
-    assert!(matches!(first("for r in select 1 loop null; end loop;"), Ok(Kind::ForQuery { .. })));
-    assert!(matches!(
-        first("get stacked diagnostics x = row_count;"),
-        Err(message) if message.contains("STACKED")
-    ));
+    assert_matches!(first("for r in c(1) loop null; end loop;"), Ok(Kind::ForCursor { .. }));
+    assert_matches!(first("for r in select 1 loop null; end loop;"), Ok(Kind::ForQuery { .. }));
+    assert_matches!(first("get stacked diagnostics x = row_count;"),
+        Err(message) if message.contains("STACKED"));
 }

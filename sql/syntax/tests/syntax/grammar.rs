@@ -1,6 +1,8 @@
 //! Precedence, error messages and pathological input. Expected results are those of PostgreSQL 15
 //! and 16.
 
+use std::assert_matches;
+
 use syntax::ast::{Expr, Statement};
 use syntax::{deparse, parse, parse_expression, parse_type_name};
 
@@ -154,7 +156,7 @@ fn parser_splits_statements_at_semicolons() {
     assert_eq!(parsed[0].text_range, 3..11);
     assert!(parse("").expect("none").is_empty());
     assert!(parse(" /* x */ ; ").expect("none").is_empty());
-    assert!(matches!(parsed[1].statement, Statement::Query(_)));
+    assert_matches!(parsed[1].statement, Statement::Query(_));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::engine::{EngineError, Space};
 use crate::repair::Mutation;
 
 /// A transfer reads a file in many parts, and verifies it once in this time.
-const VERIFIED_FOR: Duration = Duration::from_secs(600);
+const VERIFIED_FOR: Duration = Duration::from_mins(10);
 
 /// When transfers have last verified each file.
 pub(super) type Verified = BTreeMap<TableId, Instant>;

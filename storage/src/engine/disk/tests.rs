@@ -1,5 +1,6 @@
 //! Tests of the disk engine's files: their size, their number, and what other readers make of them.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use super::output::{Layout, Output};
 use super::tree::Run;
 use super::*;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 const FILE_BYTES: u64 = 128 << 10;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -426,7 +427,7 @@ fn failed_step_leaves_no_file_behind() {
     let next_manifest = folder.path().join("keyspaces/1/v.current");
     std::os::unix::fs::symlink("/dev/full", &next_manifest).expect("linked");
     let failed = Merge::new(&store, &store.tree().runs, true).step(&store, u64::MAX);
-    assert!(matches!(failed, Err(EngineError::Full { .. })), "{failed:?}");
+    assert_matches!(failed, Err(EngineError::Full { .. }));
     assert_eq!(disk_bytes(folder.path()), before);
     std::fs::remove_file(next_manifest).expect("removed");
     let mut merge = Merge::new(&store, &store.tree().runs, true);
@@ -444,7 +445,7 @@ fn flush_without_room_keeps_its_batches_and_succeeds_later() {
         let mut batch = WriteBatch::new();
         batch.put(Space::Pages, &[key], &[&vec![key; bytes]]);
         assert_eq!(engine.write(&batch).is_ok(), key < 3);
-        assert!(matches!(engine.persist(), Err(EngineError::Full { .. })));
+        assert_matches!(engine.persist(), Err(EngineError::Full { .. }));
     }
     assert_eq!((contents(engine.view().as_ref()).len(), disk_bytes(folder.path())), (2, 0));
     std::fs::remove_file(next_manifest).expect("removed");

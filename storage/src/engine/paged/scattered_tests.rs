@@ -1,5 +1,6 @@
 //! Checks the memory, the loads and the writes of the paged engine under scattered keys.
 
+use std::assert_matches;
 use std::ops::Bound;
 use std::sync::atomic::AtomicUsize;
 
@@ -142,7 +143,7 @@ fn batch_that_is_written_through_is_atomic_for_readers_and_on_a_full_disk() {
     engine.write(&batch_of([5].into_iter(), 10)).expect("writes");
     let batch = batch_of((0..1_000).map(|row| row * 1_000 + 1), 0);
     base.is_full.store(true, Ordering::Relaxed);
-    assert!(matches!(engine.write(&batch), Err(EngineError::Full { .. })));
+    assert_matches!(engine.write(&batch), Err(EngineError::Full { .. }));
     assert_eq!((row_count(&engine), stored_row_count(&base)), (1_001, 1_000));
 
     base.is_full.store(false, Ordering::Relaxed);

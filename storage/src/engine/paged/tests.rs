@@ -1,6 +1,7 @@
 //! Compares the paged engine with the memory engine under random writes, views, conversions and a
 //! loss of power after every write to the base engine.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::atomic::AtomicUsize;
@@ -315,7 +316,7 @@ impl World {
             Stage::Cleaning | Stage::Pages => return,
         };
         let written = self.engine.write_through(&batch, stage, &checkpointing);
-        assert!(matches!(written, Ok(()) | Err(EngineError::Full { .. })));
+        assert_matches!(written, Ok(()) | Err(EngineError::Full { .. }));
     }
 }
 
@@ -381,7 +382,7 @@ fn no_checkpoint_follows_one_that_panicked() {
     fill(&engine, 0..100, 1, Some(&[7; 100]));
     base.panics.store(true, Ordering::Relaxed);
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| engine.persist())).is_err());
-    assert!(matches!(engine.persist(), Err(EngineError::Fatal(_))));
+    assert_matches!(engine.persist(), Err(EngineError::Fatal(_)));
 }
 
 #[test]
@@ -677,7 +678,7 @@ fn clone_engine_is_full_when_its_local_engine_is() {
     let clone = OverlayEngine::new(local.clone(), Arc::new(Unread));
     assert_eq!(clone.check_space(0), Ok(()));
     local.is_full.store(true, Ordering::Relaxed);
-    assert!(matches!(clone.check_space(0), Err(EngineError::Full { .. })));
+    assert_matches!(clone.check_space(0), Err(EngineError::Full { .. }));
 }
 
 #[test]

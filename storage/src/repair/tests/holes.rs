@@ -2,6 +2,7 @@
 //!
 //! Checks: R1
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use protocol::TableId;
@@ -316,13 +317,13 @@ fn dropped_rows_need_no_donor_and_never_return() {
         let _kept = (!is_block_back).then_some(flip);
         alone.heal(false);
         assert_eq!((node.verify(&mut |_| true), repair(&node).damage()), (Ok(()), None));
-        assert!(matches!(node.get(&row_key(200), before), Err(ReadError::Corrupt(_))));
-        assert!(matches!(node.get(&row_key(200), now), Ok(None)));
+        assert_matches!(node.get(&row_key(200), before), Err(ReadError::Corrupt(_)));
+        assert_matches!(node.get(&row_key(200), now), Ok(None));
         alone.history.pass(1_000);
         alone.catch_up();
         alone.attempt(false);
         assert!(!repair(&node).has_holes());
-        assert!(matches!(node.get(&row_key(200), alone.history.now()), Ok(None)));
+        assert_matches!(node.get(&row_key(200), alone.history.now()), Ok(None));
     }
 }
 
@@ -468,10 +469,10 @@ fn outdated_block_is_neither_merged_nor_sent() {
     node.engine().write(&batch).expect("written");
     assert!(node.reclaim(&mut || true).is_err() && path.exists());
     assert!(node.verify(&mut |_| true).is_err());
-    assert!(matches!(node.get(&row_key(1), node.watermark()), Err(ReadError::Corrupt(_))));
+    assert_matches!(node.get(&row_key(1), node.watermark()), Err(ReadError::Corrupt(_)));
     let mut copy = node.copy_out();
     assert!(copy.next_chunk(1 << 20).is_err() && copy.next_chunk(1 << 20).is_err());
     let (range, tau) = (KeyRange::all(Space::Latest), node.watermark());
     let request = RangeRequest { range, tau, slots: SlotSet::ALL, has_shared: true };
-    assert!(matches!(request.answer(&node), Err(ReadError::Corrupt(_))));
+    assert_matches!(request.answer(&node), Err(ReadError::Corrupt(_)));
 }

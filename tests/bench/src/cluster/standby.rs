@@ -183,7 +183,7 @@ impl Writer {
         }
     }
 
-    async fn run(&self) -> std::convert::Infallible {
+    async fn run(&self) -> ! {
         loop {
             let Err(_) = self.write().await;
             sleep(RETRY).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use launch::process::{Server, free_port, instead_of_root, output};
 use rustix::process::Signal;
 
-const START_LIMIT: Duration = Duration::from_secs(120);
+const START_LIMIT: Duration = Duration::from_mins(2);
 const SETTINGS: [&str; 8] = [
     "--bind-address=127.0.0.1",
     "--binlog-format=row",

@@ -26,7 +26,7 @@ const ACCOUNTS: u64 = 2_000;
 const LEDGER_ROWS: u64 = 200;
 const ATTEMPTS: usize = 100;
 const FEED_INTERVAL: Duration = Duration::from_secs(1);
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 const SCHEMA: &str = "
     CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL, note text);

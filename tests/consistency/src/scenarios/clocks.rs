@@ -11,7 +11,7 @@ use crate::faults::nanos;
 use crate::nemesis::CLOCK_BOUND;
 
 const WRONG_CLOCK: Exit = Exit { code: 9, words: &["clock"] };
-const JUMP: Duration = Duration::from_secs(3_600);
+const JUMP: Duration = Duration::from_hours(1);
 /// The watermark of a node that has just committed must be this close to real time.
 const NEAR: Duration = Duration::from_secs(60);
 const SIGNS: [i64; 2] = [1, -1];

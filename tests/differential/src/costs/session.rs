@@ -17,7 +17,7 @@ pub const SAMPLE_TIME: Duration = Duration::from_millis(30);
 /// A prepared statement may change to a generic plan after five runs.
 const SAMPLE_RUNS: u32 = 6;
 /// Loading a million rows takes minutes.
-const READ_TIMEOUT: Duration = Duration::from_secs(1_800);
+const READ_TIMEOUT: Duration = Duration::from_mins(30);
 /// A server is idle if it uses less than a twentieth of a core during this time.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_LIMIT: Duration = Duration::from_secs(30);

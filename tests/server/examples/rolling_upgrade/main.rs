@@ -28,7 +28,7 @@ use tests::{Options, Server, command, forming};
 use self::dependents::Dependents;
 use self::locking::Locking;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 /// The pause before each transfer, which lets ten nodes share a small machine.
 const PACE: Option<Duration> = Some(Duration::from_millis(250));
 /// 12 MB of rows in all slots, so that their moves take many steps.

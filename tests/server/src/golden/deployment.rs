@@ -31,8 +31,8 @@ const MANIFEST: &str = "manifest.json";
 const WRITER_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 2, 1);
 /// The age of unpacked data, by the clock of its nodes. Transaction outcomes have expired by then,
 /// and a continued backup has a gap, but replication slots are still valid.
-const AGE: Duration = Duration::from_secs(2 * 24 * 3_600);
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const AGE: Duration = Duration::from_hours(2 * 24);
+const READY_LIMIT: Duration = Duration::from_mins(2);
 
 /// A temporary folder with the nodes' data directories. Drop the deployment's servers before the
 /// deployment itself.

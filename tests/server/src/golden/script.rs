@@ -12,7 +12,7 @@ use crate::connect::{config, connect_as, rows, sqlstate};
 use crate::server::Server;
 use crate::wait::poll_async;
 
-const UNTIL_LIMIT: Duration = Duration::from_secs(120);
+const UNTIL_LIMIT: Duration = Duration::from_mins(2);
 /// The pause between two checks while a script waits for a condition. It is short, because the
 /// condition may hold only for the duration of a few commits.
 const UNTIL_PAUSE: Duration = Duration::from_millis(1);
@@ -88,7 +88,7 @@ impl Sessions {
                 tokio::time::sleep(UNTIL_PAUSE.max(begun.elapsed() / 200)).await;
             }
         } else {
-            let answer = client.simple_query(line.strip_prefix("\\fails ").unwrap_or(line)).await;
+            let answer = client.simple_query(line.trim_prefix("\\fails ")).await;
             self.answers.push((line.to_owned(), answer));
         }
     }

@@ -20,7 +20,7 @@ use tests::connect::{connect, rows};
 use tests::wait::poll_with_backoff;
 use tests::{Server, forming};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 async fn sql(server: &Server, statements: &str) -> Vec<String> {
     rows(&connect(server).await, statements).await

@@ -13,7 +13,7 @@ use tests::upgrades::{Detached, ReconnectingLoad, broken_binary, new_binary, old
 use tests::wait::poll;
 use tests::{Options, Server, bank, command, forming};
 
-const LIMIT: std::time::Duration = std::time::Duration::from_secs(120);
+const LIMIT: std::time::Duration = std::time::Duration::from_mins(2);
 
 struct Deployment {
     green: Vec<Detached>,

@@ -17,7 +17,7 @@ use crate::demo::{Demo, urls};
 const VALID: i32 = 0;
 const INVALID: i32 = 10;
 const INCONCLUSIVE: i32 = 11;
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 const APPLICATIONS: &str = "--workloads booking,queue,stream,listen,index-skew";
 const SCHEMAS: &str = "select nspname from pg_namespace where nspname like 'quorate_consistency%'";
 

@@ -9,7 +9,7 @@ use tests::wait::poll;
 use tests::{Options, Server, forming};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_mins(3);
 
 fn with_home_region() -> Options {
     Options::default().with(&["--home-regions=eu"])

@@ -90,7 +90,7 @@ async fn single_node_under_a_data_limit_stores_or_refuses_each_value() {
                     let refused = |error| assert_eq!(tests::connect::sqlstate(&error), "53200");
                     client.batch_execute(&insert(id, 28)).await.map_err(refused).ok()
                 };
-                poll_async(Duration::from_secs(180), attempt).await.expect("there is room at last");
+                poll_async(Duration::from_mins(3), attempt).await.expect("there is room at last");
             }
         }
     };

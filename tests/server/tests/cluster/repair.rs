@@ -10,7 +10,7 @@ use tests::forming;
 use tests::wait::{poll_async, poll_with_backoff};
 use tests::{Options, Server};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 fn options() -> Options {
     Options::default().with(&["--cache=128MiB", "--repair-after=3s", "--copy-after=3s"])

@@ -3,6 +3,7 @@
 //!
 //! Checks: D1
 
+use std::assert_matches;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -307,7 +308,7 @@ async fn rows_without_an_intact_copy_are_refused_and_named_until_one_returns() {
         status["messages"].to_string().contains("Rows of table public.t")
     });
     assert_eq!(run(&first.data_directory(), &["status"]).code, Some(8));
-    assert!(matches!(http_get(first.http_address(), "/readyz"), Ok((200, _))));
+    assert_matches!(http_get(first.http_address(), "/readyz"), Ok((200, _)));
     let problems = check(first, &[])["problems"].to_string();
     assert!(problems.contains("missing from row (id)=(8"), "{problems}");
     rows(&client, "update t set v = v where id = 7").await;

@@ -11,7 +11,7 @@ use tests::golden::{Deployment, assert_answers};
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql};
 
 /// At this age, the outcomes of commits have not expired.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[tokio::test]
 async fn data_directory_of_format_8_recovers_with_every_kind_of_sql_object_and_its_outcomes() {

@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use crate::{CRASH, OBJECTS, assert_keeps_new_rows, crash, sql, steps};
 
 /// At this age, the outcomes of commits have not expired.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn connect_to(server: &Server, database: &str) -> Client {
     connect_as(server, config(server).dbname(database)).await.expect("connects")

@@ -8,7 +8,7 @@ use tests::wait::poll_async;
 use tests::{Options, Server, command};
 use tokio_postgres::Client;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 const MIB: u64 = 1 << 20;
 
 fn start() -> Server {

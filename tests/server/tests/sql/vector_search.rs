@@ -113,7 +113,7 @@ async fn nearest_neighbour_scan_is_an_ordered_input() {
 
 /// Waits until the job has brought the number of entries that a search scores below `most`.
 async fn wait_for_job(client: &Client, search: &str, most: usize) {
-    let is_done = poll_async(Duration::from_secs(120), || async {
+    let is_done = poll_async(Duration::from_mins(2), || async {
         tokio::time::sleep(Duration::from_millis(250)).await;
         (1..most).contains(&scored(client, search).await).then_some(())
     });

@@ -297,7 +297,7 @@ pub(crate) async fn scored(client: &Client, sql: &str) -> usize {
 /// done once a search scores less than a third of the table's rows.
 async fn wait_for_lists(client: &Client, table_rows: usize) {
     let search = "select id from c order by e <-> '[9,9,9,9,9,9]' limit 10";
-    let is_sorted = poll_async(Duration::from_secs(120), || async {
+    let is_sorted = poll_async(Duration::from_mins(2), || async {
         (1..table_rows / 3).contains(&scored(client, search).await).then_some(())
     });
     assert!(is_sorted.await.is_some(), "{}", scored(client, search).await);

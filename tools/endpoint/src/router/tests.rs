@@ -144,7 +144,7 @@ fn endpoint_skips_unready_seeding_and_fenced_nodes() {
 fn router_skips_an_unreachable_node_before_closing_its_connections() {
     let mut fixture = primary_and_standby();
     let open = fixture.first(Service::Writer);
-    fixture.fail(Duration::from_secs(3_600), "a1:3");
+    fixture.fail(Duration::from_hours(1), "a1:3");
     assert_eq!(fixture.addresses(Service::Writer), "a2:1");
     assert_eq!(fixture.router.routes().cancel_addresses, ["a2:1", "b1:1"]);
     assert!(fixture.router.routes().keeps(&Service::Writer, &open, 1));

@@ -16,7 +16,7 @@ use crate::progress::Phase;
 
 /// The minimum timeout during a rollback. A policy may set a short `timeout` to detect a broken
 /// binary quickly, but that must not make a rollback give up early.
-const MINIMUM_TIMEOUT: Duration = Duration::from_secs(120);
+const MINIMUM_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Upgrade {
     /// The binary on which a rollback must restart the node, or `None` if the node needs no

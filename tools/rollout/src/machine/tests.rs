@@ -3,6 +3,7 @@
 
 mod fleet;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use self::fleet::{Defect, Fleet, NEW, OLD};
@@ -35,7 +36,7 @@ fn assert_upgraded(fleet: &Fleet) {
     let [prod, dev_a, dev_b, qa] = [PROD, DEV_A, DEV_B, QA].map(|at| upgrades(fleet, at));
     assert_eq!([prod.len(), dev_a.len(), dev_b.len(), qa.len()], [3, 3, 1, 3]);
     assert!(dev_a[2] < dev_b[0]);
-    assert!(qa[0].since(dev_b[0]) >= Duration::from_secs(7_200), "dev bakes for two hours");
+    assert!(qa[0].since(dev_b[0]) >= Duration::from_hours(2), "dev bakes for two hours");
     assert!(prod[0].to_string().starts_with("2026-03-24T06:00"), "{}", prod[0]);
     let finalized = fleet.log.iter().find(|(_, action)| action.operation == Operation::Finalize);
     assert!(finalized.expect("finalized").0 > prod[2]);
@@ -44,7 +45,7 @@ fn assert_upgraded(fleet: &Fleet) {
 
 fn assert_contained(fleet: &Fleet, outcome: &Outcome, cause: &str) {
     let is_right = |reason: &str| reason.starts_with("cluster dev-a: ") && reason.contains(cause);
-    assert!(matches!(outcome, Outcome::Stopped(reason) if is_right(reason)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Stopped(reason) if is_right(reason));
     assert!(fleet.serves(DEV_A, OLD), "{:?}: {:?}", fleet.defect, fleet.log);
     assert!(fleet.log.iter().all(|(_, action)| [DEV_A, DEV_B].contains(&action.cluster)));
     assert_eq!(fleet.versions, [1; 4]);
@@ -125,7 +126,7 @@ fn rollout_pauses_its_rollback_if_a_restart_would_lose_the_quorum() {
     });
     let is_right =
         |reason: &str| reason.contains("node 3 is not running, so node 1 cannot be spared");
-    assert!(matches!(&outcome, Some(Outcome::Blocked(reason)) if is_right(reason)), "{outcome:?}");
+    assert_matches!(&outcome, Some(Outcome::Blocked(reason)) if is_right(reason));
     fleet.nodes[DEV_A][2].is_running = true;
     let outcome = fleet.run();
     assert_contained(&fleet, &outcome, "node 3 is not running");

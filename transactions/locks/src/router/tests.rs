@@ -91,7 +91,7 @@ impl Cluster {
     fn start() -> Cluster {
         let network = Arc::new(SharedNetwork::default());
         let router = |node| {
-            let server = Server::start(Arc::new(FixedClock), Duration::from_secs(3_600));
+            let server = Server::start(Arc::new(FixedClock), Duration::from_hours(1));
             NodeRouter::new(server, Box::new(View(node, network.clone())))
         };
         let routers: Vec<_> = (0..3).map(router).collect();

@@ -1,5 +1,7 @@
 //! Tests of the lock table in isolation: queues, releases, leases and random requests.
 
+use std::assert_matches;
+
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -69,7 +71,7 @@ fn optional_lock_request_fails_as_busy_if_waiting_would_deadlock() {
     let mut table = LockTable::new(1 << 20);
     ask(&mut table, 1, Mode::Update, "a", Wait::No);
     ask(&mut table, 2, Mode::Update, "b", Wait::No);
-    assert!(matches!(ask(&mut table, 1, Mode::Update, "b", Wait::Optional), Status::Queued(..)));
+    assert_matches!(ask(&mut table, 1, Mode::Update, "b", Wait::Optional), Status::Queued(..));
     assert_eq!(ask(&mut table, 2, Mode::Update, "a", Wait::Optional), Status::Busy);
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the verdict, and a model check of concurrent askers in every interleaving.
 
+use std::assert_matches;
 use std::collections::HashSet;
 
 use protocol::storage_shard::StorageShard;
@@ -79,7 +80,7 @@ fn last_working_holder_of_divided_rows_may_not_stop() {
         view.verdict(false)
     };
     assert_eq!(holder(WORKING), Verdict::Safe);
-    assert!(matches!(holder(CLEARED), Verdict::Unsafe(reason) if reason.contains("128 slots")));
+    assert_matches!(holder(CLEARED), Verdict::Unsafe(reason) if reason.contains("128 slots"));
 }
 
 /// A deliberate bug.

@@ -193,6 +193,7 @@ impl Trends {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -254,7 +255,7 @@ mod tests {
         let mut run = Run::new();
         run.pass(1, 365, 0, 0);
         assert_eq!(run.divides(), (true, false));
-        assert!(matches!(&run.reasons.describe()[..], [one] if one.contains("disk space")));
+        assert_matches!(&run.reasons.describe()[..], [one] if one.contains("disk space"));
         run.pass(3 * DAY, 700, 0, 0);
         run.pass(DAY - 1, 1_024, 0, 0);
         assert_eq!(run.changes, 1);
@@ -267,7 +268,7 @@ mod tests {
         let mut run = Run::new();
         run.pass(31, 1_024, 50, 1);
         assert_eq!(run.divides(), (true, false));
-        assert!(matches!(&run.reasons.describe()[..], [one] if one.contains("write load")));
+        assert_matches!(&run.reasons.describe()[..], [one] if one.contains("write load"));
         run.pass(3 * DAY, 1_024, 50, 1);
         for _ in 0..5 {
             run.pass(DAY - 60, 1_024, 2, 0);

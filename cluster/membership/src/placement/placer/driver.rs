@@ -30,7 +30,7 @@ const JOIN_PAUSE: Duration = Duration::from_secs(3);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time for which a node gets no slots after it was short of space. Cancelling its gain
 /// frees space, and it would otherwise fill its disk again at once.
-const SPACE_BACKOFF: Duration = Duration::from_secs(300);
+const SPACE_BACKOFF: Duration = Duration::from_mins(5);
 
 /// Runs automatic placement on one node.
 pub struct Placer {

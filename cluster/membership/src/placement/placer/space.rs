@@ -169,7 +169,7 @@ pub(super) async fn report(context: Arc<Context>, backoff: Duration) {
 mod tests {
     use super::*;
 
-    const BACKOFF: Duration = Duration::from_secs(300);
+    const BACKOFF: Duration = Duration::from_mins(5);
 
     fn sample(stored_bytes: u64, spare_bytes: i64, held: usize, gaining: usize) -> Sample {
         Sample { stored_bytes, spare_bytes, held, gaining, slot_bytes: Some(100) }

@@ -2,6 +2,8 @@
 //!
 //! Checks: P2, P4, P5
 
+use std::assert_matches;
+
 use protocol::slots::HeldSlots;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -269,7 +271,7 @@ fn cluster_is_rebalancing_while_the_placer_pauses_for_a_late_node() {
         cluster.settle();
         assert!(cluster.is_rebalancing(), "node {late} is late");
         let awaited = format!("node {}, which is down", late + 1);
-        assert!(matches!(&cluster.awaited()[..], [one] if one.contains(&awaited)));
+        assert_matches!(&cluster.awaited()[..], [one] if one.contains(&awaited));
         cluster.nodes[late].health = Health::Live;
         cluster.settle();
         assert_eq!((cluster.is_rebalancing(), cluster.loads()), (false, vec![128, 256, 256, 128]));

@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const DELAY_MIN: Duration = Duration::from_secs(10);
-const DELAY_MAX: Duration = Duration::from_secs(300);
+const DELAY_MAX: Duration = Duration::from_mins(5);
 /// The departures from a region are forgotten once it has led, or been fit to lead, for this long.
-const FORGET_AFTER: Duration = Duration::from_secs(1_800);
+const FORGET_AFTER: Duration = Duration::from_mins(30);
 
 struct Departures {
     count: u32,

@@ -241,6 +241,8 @@ fn assign_id(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use protocol::storage_shard::StorageShard;
 
     use super::*;
@@ -407,7 +409,7 @@ mod tests {
         for on_arrival in [Vec::new(), nodes(Joining)] {
             assert_eq!(check(&on_arrival, Joining), Ok(()));
             for state in [Member, Leaving] {
-                assert!(matches!(check(&on_arrival, state), Err(ChangeError::Unavailable(_))));
+                assert_matches!(check(&on_arrival, state), Err(ChangeError::Unavailable(_)));
             }
         }
         assert_eq!(check(&nodes(Member), Member), Ok(()), "a wiped node may join again");

@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// How long this node keeps a partly sent snapshot, so that the transfer can resume. The time
 /// counts from the most recently sent chunk. While the snapshot is kept, the storage files that it
 /// reads cannot be deleted.
-const KEPT_FOR: Duration = Duration::from_secs(600);
+const KEPT_FOR: Duration = Duration::from_mins(10);
 
 /// A snapshot of this node's storage that is being sent to another node. It is kept until that node
 /// has received all of it, so that the transfer can resume.

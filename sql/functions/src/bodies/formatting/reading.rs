@@ -214,7 +214,7 @@ impl Read {
             "Y,YYY" => {
                 let part = Width { characters: 3, exact: false };
                 let (thousands, _) = take_digits(rest, word, part)?;
-                *rest = rest.strip_prefix(',').unwrap_or(rest);
+                *rest = rest.trim_prefix(',');
                 self.year_digits = 4;
                 (&mut self.year, thousands * 1000 + take_digits(rest, word, part)?.0)
             }

@@ -239,7 +239,7 @@ fn builtin(reg_type: Oid) -> Vec<(Oid, String)> {
 
 pub(crate) fn builtin_named(reg_type: Oid, name: &str) -> Option<Oid> {
     let name = name.trim().to_ascii_lowercase();
-    let name = name.strip_prefix("pg_catalog.").unwrap_or(&name).trim_matches('"');
+    let name = name.trim_prefix("pg_catalog.").trim_matches('"');
     builtin(reg_type).into_iter().find(|known| known.1 == name).map(|known| known.0)
 }
 

@@ -150,7 +150,7 @@ fn tag(text: &str) -> Option<&str> {
             text.strip_prefix('/').filter(|name| name.starts_with(is_ascii_letter)).unwrap_or(text),
         )? {
             rest if rest.starts_with(char::is_whitespace) => rest,
-            rest => return rest.strip_prefix('/').unwrap_or(rest).strip_prefix('>'),
+            rest => return rest.trim_prefix('/').strip_prefix('>'),
         },
     };
     loop {

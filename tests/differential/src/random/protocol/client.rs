@@ -26,7 +26,7 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The time between two polls, and between two packets.
 pub const TICK: Duration = Duration::from_micros(200);
 /// How long the statement of another connection may take. Some create a database.
-const STATEMENT_LIMIT: Duration = Duration::from_secs(180);
+const STATEMENT_LIMIT: Duration = Duration::from_mins(3);
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 pub enum Transport {

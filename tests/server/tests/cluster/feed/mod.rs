@@ -19,7 +19,7 @@ use tests::global::try_rows;
 use tests::wait::poll_async;
 use tokio_postgres::Client;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_mins(3);
 
 async fn create_slot(client: &Client, name: &str) {
     let sql = format!("select pg_create_logical_replication_slot('{name}', 'test_decoding')");

@@ -18,7 +18,7 @@ use tests::{Options, Server, forming};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 const PASSWORD: &str = "password-of-the-source";
 const READ_ONLY: &str = "25006";
 const PAY: &str =

@@ -13,7 +13,7 @@ use tests::wait::{poll, poll_async};
 use tests::{Options, Server, forming};
 use tokio_postgres::Client;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_mins(3);
 const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots";
 /// A text that PostgreSQL stores out of line.
 const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)";

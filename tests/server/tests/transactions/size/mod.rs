@@ -20,7 +20,7 @@ use tests::wait::poll_async;
 use tests::{Options, Server};
 use tokio_postgres::Client;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_mins(2);
 
 /// Options with so little transaction memory that a transaction spills to disk after about 150
 /// writes.

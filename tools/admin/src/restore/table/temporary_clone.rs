@@ -20,7 +20,7 @@ use crate::local_node::{LocalNode, SqlTarget};
 use crate::restore::{open_engine, write_identity};
 use crate::status;
 
-const START_TIMEOUT: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The temporary clone's `pg_hba.conf`. It admits only `admin`, who gets a new password in the
 /// clone. The other roles still have their archived passwords, so these rules must keep them out.

@@ -90,7 +90,7 @@ impl Fleet {
     fn has(&self, node: &Node, defect: Defect) -> bool {
         use Defect::{CannotCommitLater, DiesLater, PanicsLater};
         let is_early = matches!(defect, DiesLater | PanicsLater | CannotCommitLater)
-            && self.now.since(START) < Duration::from_secs(1_800);
+            && self.now.since(START) < Duration::from_mins(30);
         self.defect == defect && node.binary == NEW && !is_early
     }
 

@@ -1,6 +1,8 @@
 //! Tests diesel's migrations and queries. Usage: `diesel URL`, where the URL names an empty
 //! database.
 
+use std::assert_matches;
+
 use bigdecimal::BigDecimal;
 use diesel::dsl::{count_star, sum};
 use diesel::prelude::*;
@@ -100,7 +102,7 @@ fn main() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let again = db.transaction(|db| {
             diesel::insert_into(makers::table).values(makers::name.eq("outer")).execute(db)
         });
-        assert!(matches!(again, Err(Error::DatabaseError(DatabaseErrorKind::UniqueViolation, _))));
+        assert_matches!(again, Err(Error::DatabaseError(DatabaseErrorKind::UniqueViolation, _)));
         makers::table.select(makers::id).for_update().skip_locked().load::<i32>(db)?;
         Err(Error::RollbackTransaction)
     });
