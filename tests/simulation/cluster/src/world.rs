@@ -25,6 +25,7 @@ use protocol::storage::{ReadStorage, SnapshotPin};
 use protocol::transaction::{DecidedTransaction, DecidedWrite};
 use protocol::{JournalId, Timestamp, TransactionId};
 use runtime::files::SimulatedFiles;
+use storage::engine::{KvEngine, Space, WriteBatch};
 use storage::{Storage, StorageOptions};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -236,6 +237,10 @@ fn first_directory(plan: &Plan) -> DataDirectory {
     let storage = storage.expect("a new engine opens");
     storage.apply(&initial_rows()).expect("a new engine takes it");
     storage.persist().expect("a new engine persists");
+    // As in a restored cluster, no journal has these rows, so storage must record no journal's head.
+    let mut batch = WriteBatch::new();
+    batch.remove(Space::Meta, b"heads");
+    engine.write(&batch).and_then(|()| engine.persist()).expect("a new engine persists");
     let config = ClusterConfig { adjudicators: Some(plan.shards), ..ClusterConfig::default() };
     let cluster_id = Uuid::from_bytes(*b"simulated quorum");
     DataDirectory {
