@@ -22,34 +22,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::namespace::Namespace;
-use crate::server::free_address;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-    timerfd_settime,
-};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::net::unix::pipe;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, mpsc, watch};
+use relay::Direction;
+pub use relay::LinkState;
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-const BUFFER_BYTES: usize = 64 << 10;
-/// The most chunks of data that a proxied connection buffers in each direction. Beyond that the
-/// sender waits, as with a full TCP window.
-const CHUNKS_IN_FLIGHT: usize = 512;
-/// The most that a connection sends in one turn on a link with limited bandwidth.
-const TURN_BYTES: usize = 4 << 10;
-/// A connection reads no more while its data waits longer than this for bandwidth.
-const BACKLOG: Duration = Duration::from_millis(5);
-/// The most data that passes at once on a link that drops large packets.
-const SMALL_BYTES: usize = 1_200;
+use crate::namespace::Namespace;
+use crate::server::free_address;
+
 const PORT_TRIES: usize = 20;
 const SENDER_TRIES: usize = 5;
-/// Linux's minimum retransmission timeout.
-const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 
 /// How traffic between nodes is intercepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,66 +45,11 @@ pub enum Wiring {
     Namespaces,
 }
 
-/// The state of one direction of a link.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LinkState {
-    pub blocked: bool,
-    pub delay: Duration,
-    /// The packet loss rate, in thousandths. A proxy simulates a loss by delaying a chunk of data
-    /// by [`RETRANSMISSION_DELAY`], and all later chunks wait behind it.
-    pub lost_per_mille: u32,
-    /// The most by which each chunk's delay is longer than `delay`. Chunks keep their order.
-    pub jitter: Duration,
-    /// The bandwidth that all connections share.
-    pub bytes_per_second: Option<u32>,
-    /// Whether large packets are dropped, as on a path with a wrong MTU.
-    pub drops_large: bool,
-}
-
-impl LinkState {
-    pub const HEALTHY: LinkState = LinkState {
-        blocked: false,
-        delay: Duration::ZERO,
-        lost_per_mille: 0,
-        jitter: Duration::ZERO,
-        bytes_per_second: None,
-        drops_large: false,
-    };
-
-    fn passes(&self, bytes: usize) -> bool {
-        !self.blocked && (!self.drops_large || bytes <= SMALL_BYTES)
-    }
-
-    fn draw_delay(&self) -> Duration {
-        self.delay + self.jitter.mul_f64(rand::random())
-    }
-}
-
+#[derive(Default)]
 struct Pair {
-    link: watch::Sender<LinkState>,
-    cuts: watch::Sender<u64>,
-    /// How often the open connections were forgotten.
-    forgotten: watch::Sender<u64>,
-    /// When the data that waits for bandwidth has left.
-    free_at: watch::Sender<Instant>,
+    direction: Direction,
     /// The latency of this direction without faults.
     base_latency_micros: AtomicU64,
-}
-
-impl Pair {
-    /// How long the data that already waits for bandwidth will take.
-    fn backlog(&self) -> Duration {
-        self.free_at.borrow().saturating_duration_since(Instant::now())
-    }
-
-    /// Queues `bytes` for the link's bandwidth, and returns when they have left.
-    fn departure(&self, bytes: usize) -> Instant {
-        let now = Instant::now();
-        let Some(rate) = self.link.borrow().bytes_per_second else { return now };
-        let time = Duration::from_secs_f64(bytes as f64 / f64::from(rate));
-        self.free_at.send_modify(|free_at| *free_at = now.max(*free_at) + time);
-        *self.free_at.borrow()
-    }
 }
 
 /// Controls the simulated network links between all nodes. It can be used from any thread.
@@ -133,13 +62,7 @@ pub struct Links {
 
 impl Links {
     fn new(nodes: usize) -> Links {
-        let pair = |_| Pair {
-            link: watch::Sender::new(LinkState::default()),
-            cuts: watch::Sender::new(0),
-            forgotten: watch::Sender::new(0),
-            free_at: watch::Sender::new(Instant::now()),
-            base_latency_micros: AtomicU64::new(0),
-        };
+        let pair = |_| Pair::default();
         let pairs = Arc::new((0..nodes).map(|_| (0..nodes).map(pair).collect()).collect());
         Links { pairs, opened: Arc::default() }
     }
@@ -158,7 +81,7 @@ impl Links {
     pub fn set(&self, from: usize, to: usize, link: LinkState) {
         let pair = &self.pairs[from][to];
         let usual = Duration::from_micros(pair.base_latency_micros.load(Ordering::Relaxed));
-        pair.link.send_replace(LinkState { delay: link.delay + usual, ..link });
+        pair.direction.set(LinkState { delay: link.delay + usual, ..link });
     }
 
     /// Sets the base latency between two nodes, in both directions. Healing the links does not
@@ -167,7 +90,7 @@ impl Links {
         let micros = u64::try_from(delay.as_micros()).unwrap_or(u64::MAX);
         for (from, to) in [(one, other), (other, one)] {
             self.pairs[from][to].base_latency_micros.store(micros, Ordering::Relaxed);
-            let blocked = self.pairs[from][to].link.borrow().blocked;
+            let blocked = self.pairs[from][to].direction.state().blocked;
             self.set(from, to, LinkState { blocked, ..LinkState::default() });
         }
     }
@@ -175,7 +98,7 @@ impl Links {
     /// Resets the connections of both directions.
     pub fn cut(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
-            self.pairs[from][to].cuts.send_modify(|cuts| *cuts += 1);
+            self.pairs[from][to].direction.cut();
         }
     }
 
@@ -183,7 +106,7 @@ impl Links {
     /// does that has lost its state. New connections work.
     pub fn forget(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
-            self.pairs[from][to].forgotten.send_modify(|count| *count += 1);
+            self.pairs[from][to].direction.forget();
         }
     }
 
@@ -290,7 +213,10 @@ async fn serve(to: usize, listener: Listener, places: Arc<Vec<Place>>, links: Li
             // If no sending node is found, drop the connection. It does not come from a node, or
             // its node has given up or has just been killed.
             if let Some(from) = sender(source, &places, &scan).await {
-                pass(stream, places[to].node, &links, from, to).await;
+                let (there, back) = (&links.pairs[from][to], &links.pairs[to][from]);
+                let count = || _ = links.opened.fetch_add(1, Ordering::Relaxed);
+                relay::pass(stream, places[to].node, &there.direction, &back.direction, count)
+                    .await;
             }
         });
     }
@@ -315,118 +241,6 @@ async fn sender(source: SocketAddr, places: &Arc<Vec<Place>>, scan: &Scan) -> Op
         }
     }
     None
-}
-
-async fn pass(mut stream: TcpStream, target: SocketAddr, links: &Links, from: usize, to: usize) {
-    let (there, back) = (&links.pairs[from][to], &links.pairs[to][from]);
-    let mut cuts = there.cuts.subscribe();
-    // A blocked link also blocks the TCP handshake.
-    let open = async {
-        let free = |link: &LinkState| !link.blocked;
-        there.link.subscribe().wait_for(free).await.ok()?;
-        back.link.subscribe().wait_for(free).await.ok()?;
-        TcpStream::connect(target).await.ok()
-    };
-    let server = tokio::select! {
-        server = open => server,
-        _ = cuts.changed() => None,
-    };
-    let Some(mut server) = server else { return };
-    for stream in [&stream, &server] {
-        // Make the socket close with RST when it is cut. If this call fails, the socket closes with
-        // FIN, which is still a fault.
-        let _ = stream.set_zero_linger();
-        let _ = stream.set_nodelay(true);
-    }
-    links.opened.fetch_add(1, Ordering::Relaxed);
-    let mut forgotten = there.forgotten.subscribe();
-    let (from_client, to_client) = stream.split();
-    let (from_server, to_server) = server.split();
-    tokio::select! {
-        () = pump(from_client, to_server, there) => return,
-        () = pump(from_server, to_client, back) => return,
-        _ = cuts.changed() => return,
-        _ = forgotten.changed() => {}
-    }
-    // Each end must find out by itself.
-    let discard =
-        async |mut end: TcpStream| tokio::io::copy(&mut end, &mut tokio::io::sink()).await;
-    let _ = tokio::join!(discard(stream), discard(server));
-}
-
-/// Relays the bytes of one direction of a connection, in order. Each chunk waits for bandwidth and
-/// for the link's delay, and then for as long as the link is blocked.
-async fn pump(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, pair: &Pair) {
-    let (sender, mut receiver) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_IN_FLIGHT);
-    let (link, mut blocked) = (&pair.link, pair.link.subscribe());
-    let read = async {
-        let sender = sender;
-        let mut buffer = vec![0; BUFFER_BYTES];
-        loop {
-            let is_narrow = link.borrow().bytes_per_second.is_some();
-            let most = if is_narrow { TURN_BYTES } else { BUFFER_BYTES };
-            match from.read(&mut buffer[..most]).await {
-                Ok(0) | Err(_) => return,
-                Ok(length) => {
-                    let (state, departure) = (*link.borrow(), pair.departure(length));
-                    let is_lost = rand::random_ratio(state.lost_per_mille, 1_000);
-                    let again = if is_lost { RETRANSMISSION_DELAY } else { Duration::ZERO };
-                    let due = departure + state.draw_delay() + again;
-                    if pair.backlog() > BACKLOG {
-                        tokio::time::sleep_until(departure - BACKLOG).await;
-                    }
-                    if sender.send((due, buffer[..length].to_vec())).await.is_err() {
-                        return;
-                    }
-                }
-            }
-        }
-    };
-    let write = async {
-        let mut timer = Timer::new().expect("the kernel has a timer left");
-        while let Some((due, bytes)) = receiver.recv().await {
-            timer.sleep_until(due).await.expect("a timer of our own can be set and read");
-            if blocked.wait_for(|link| link.passes(bytes.len())).await.is_err()
-                || to.write_all(&bytes).await.is_err()
-            {
-                return;
-            }
-        }
-    };
-    tokio::pin!(write);
-    tokio::select! {
-        () = read => {}
-        () = &mut write => return,
-    }
-    // The sender has closed the connection. As TCP would, deliver the bytes that are still queued,
-    // unless the link is blocked.
-    let is_blocked = link.borrow().blocked;
-    if !is_blocked {
-        write.await;
-    }
-}
-
-/// A kernel timer. tokio's timers are late by 1 to 2 ms, which exceeds the latency between zones.
-struct Timer(pipe::Receiver);
-
-impl Timer {
-    fn new() -> std::io::Result<Timer> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        // A timerfd can be read like a pipe: it yields eight bytes when it expires.
-        pipe::Receiver::from_owned_fd_unchecked(timer).map(Timer)
-    }
-
-    async fn sleep_until(&mut self, due: Instant) -> std::io::Result<()> {
-        let left = due.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Ok(());
-        }
-        let it_value = left.try_into().map_err(std::io::Error::other)?;
-        let once = Itimerspec { it_value, it_interval: Timespec::default() };
-        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
-        self.0.read_u64().await.map(drop)
-    }
 }
 
 /// The node of each socket that a node has open, by the socket's local address.
@@ -469,16 +283,6 @@ fn socket_addresses() -> HashMap<PathBuf, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn data_waits_for_the_bandwidth_that_earlier_data_takes() {
-        let links = Links::new(2);
-        links.set(0, 1, LinkState { bytes_per_second: Some(1_000), ..LinkState::HEALTHY });
-        let (there, back) = (&links.pairs[0][1], &links.pairs[1][0]);
-        let first = there.departure(100_000);
-        assert_eq!(there.departure(2_000) - first, Duration::from_secs(2));
-        assert!(back.departure(100_000) < first);
-    }
 
     #[test]
     fn local_address_of_a_socket_is_found_by_its_link() {

@@ -10,8 +10,8 @@ use shell::connection::ConnectOptions;
 use tokio::time::sleep;
 
 use crate::Folder;
+use crate::links::LinkState;
 use crate::nodes::{Nodes, Shape};
-use crate::relay::LinkState;
 
 const REGIONS: u32 = 3;
 const ROUND_TRIP: Duration = Duration::from_millis(30);
@@ -106,7 +106,7 @@ async fn disturb(
             Kind::Cut => {
                 for other in &nodes.all {
                     nodes.change(&region, &other.region, |link| {
-                        link.state.send_modify(|state| state.is_cut = true)
+                        link.change(|state| state.is_cut = true)
                     })?;
                 }
             }

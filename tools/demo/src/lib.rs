@@ -6,8 +6,8 @@
 
 mod consistency;
 mod console;
+mod links;
 mod nodes;
-mod relay;
 mod relocation;
 mod sample;
 mod standbys;
@@ -27,8 +27,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub use self::consistency::check_consistency;
+use self::links::{Bandwidth, Link, LinkState};
 use self::nodes::{Nodes, Shape};
-use self::relay::{Bandwidth, Link, LinkState};
 
 /// The limit on nodes, which all share one machine.
 const NODES_MAX: u32 = 15;
@@ -263,31 +263,28 @@ impl Commands {
                 Ok(format!("node {node} is starting\n"))
             }
             ["partition", left, right] => {
-                let pairs = nodes.change(left, right, |link| {
-                    link.state.send_modify(|state| state.is_cut = true)
-                })?;
+                let pairs =
+                    nodes.change(left, right, |link| link.change(|state| state.is_cut = true))?;
                 Ok(format!("partitioned {left} from {right} (links: {pairs})\n"))
             }
             ["latency", left, right, time] => {
                 let time = units::parse_duration(time)
                     .map_err(|error| Exit::failure(error.to_string()))?;
-                let pairs = nodes.change(left, right, |link| {
-                    link.state.send_modify(|state| state.delay = time / 2)
-                })?;
+                let pairs = nodes
+                    .change(left, right, |link| link.change(|state| state.delay = time / 2))?;
                 let shown = time.as_secs_f64() * 1_000.0;
                 Ok(format!("{shown} ms between {left} and {right} (links: {pairs})\n"))
             }
             ["jitter", left, right, time] => {
                 let jitter = units::time_between("0ms", "10s")(time).map_err(Exit::failure)?;
-                let pairs = nodes.change(left, right, |link| {
-                    link.state.send_modify(|state| state.jitter = jitter)
-                })?;
+                let pairs =
+                    nodes.change(left, right, |link| link.change(|state| state.jitter = jitter))?;
                 Ok(format!("{time} of jitter between {left} and {right} (links: {pairs})\n"))
             }
             ["bandwidth", left, right, rate] => {
                 let rate: Bandwidth = rate.parse().map_err(Exit::failure)?;
                 let pairs = nodes.change(left, right, |link| {
-                    link.state.send_modify(|state| state.bandwidth = Some(rate))
+                    link.change(|state| state.bandwidth = Some(rate))
                 })?;
                 Ok(format!("{rate} between {left} and {right} (links: {pairs})\n"))
             }

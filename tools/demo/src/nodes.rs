@@ -14,7 +14,7 @@ use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
-use crate::relay::{self, Link, LinkState};
+use crate::links::{self, Link, LinkState};
 
 /// The validity of the demo's certificates; long enough that the status does not warn of their
 /// expiry.
@@ -149,7 +149,7 @@ impl Nodes {
                 let state = self.initial_state(from, to);
                 let link = self.links.entry(key).or_insert_with(|| Link::new(state));
                 let advertised = self.all[to].peer;
-                let actual = relay::open(advertised, Arc::clone(link), from < to).await?;
+                let actual = links::open(advertised, Arc::clone(link), from < to).await?;
                 self.all[from].reach_overrides.push(format!("{advertised}={actual}"));
             }
         }
@@ -341,7 +341,7 @@ impl Nodes {
             for to in from + 1..self.all.len() {
                 let key = pair(self.all[from].number, self.all[to].number);
                 if let Some(link) = self.links.get(&key) {
-                    link.state.send_replace(self.initial_state(from, to));
+                    link.change(|state| *state = self.initial_state(from, to));
                 }
             }
         }
@@ -353,7 +353,7 @@ impl Nodes {
     }
 
     pub fn cut_links(&self) -> Vec<(u32, u32)> {
-        let cut = self.links.iter().filter(|(_, link)| link.state.borrow().is_cut);
+        let cut = self.links.iter().filter(|(_, link)| link.state().is_cut);
         cut.map(|(pair, _)| *pair).collect()
     }
 
@@ -366,7 +366,7 @@ impl Nodes {
             let mut links = Vec::new();
             for other in &self.all {
                 let Some(link) = self.links.get(&pair(number, other.number)) else { continue };
-                links.push(format!("{}: {}", other.number, *link.state.borrow()));
+                links.push(format!("{}: {}", other.number, link.state()));
             }
             let node = &mut self.all[at];
             let process = node.child.as_mut().and_then(|child| match child.try_wait() {

@@ -53,6 +53,7 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
             "tools/admin/",
             "tools/blue-green/",
             "tools/check/",
+            "libs/relay/",
             "tools/demo/",
             "tools/endpoint/",
             "tools/import/",

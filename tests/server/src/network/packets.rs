@@ -101,9 +101,9 @@ async fn switch(from: usize, devices: Devices, links: Links) {
             deliver(&devices[to], packet);
             continue;
         }
-        let pair = &links.pairs[from][to];
-        let (link, cuts) = (*pair.link.borrow(), *pair.cuts.borrow());
-        let forgotten = *pair.forgotten.borrow();
+        let pair = &links.pairs[from][to].direction;
+        let (link, cuts) = (pair.state(), pair.cuts());
+        let forgotten = pair.forgettings();
         let is_lost = rand::random_ratio(link.lost_per_mille, 1_000);
         if !link.passes(length) || is_lost || pair.backlog() > BACKLOG_MAX {
             continue;

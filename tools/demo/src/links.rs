@@ -1,4 +1,4 @@
-//! A TCP relay that delays, limits or blocks the traffic between two demo nodes.
+//! The links between demo nodes: their settings, and the relays that apply them.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,18 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
-
-/// The size of one read from a socket, and the limit on chunks in flight in one direction.
-const CHUNK_BYTES: usize = 64 << 10;
-const CHUNKS_MAX: usize = 1_024;
-/// The most that a connection sends in one turn if the bandwidth is limited.
-const TURN_BYTES: usize = 4 << 10;
-/// A connection reads no more while its data waits longer than this for bandwidth.
-const BACKLOG: Duration = Duration::from_millis(5);
+use relay::Direction;
+use tokio::net::TcpListener;
 
 /// The simulated network between two nodes, the same in both directions.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -76,37 +66,38 @@ impl fmt::Display for Bandwidth {
 
 /// The link between two nodes.
 pub struct Link {
-    pub state: watch::Sender<LinkState>,
-    /// A change makes the link drop all further data of its open connections.
-    forgotten: watch::Sender<()>,
-    /// For each direction, when the data that waits for bandwidth has left.
-    free_at: Mutex<[Instant; 2]>,
+    state: Mutex<LinkState>,
+    /// Toward the node with the lower number, and toward the other.
+    directions: [Direction; 2],
 }
 
 impl Link {
     pub fn new(state: LinkState) -> Arc<Link> {
-        let (state, forgotten) = (watch::Sender::new(state), watch::Sender::new(()));
-        Arc::new(Link { state, forgotten, free_at: Mutex::new([Instant::now(); 2]) })
+        let link = Link { state: Mutex::default(), directions: Default::default() };
+        link.change(|own| *own = state);
+        Arc::new(link)
+    }
+
+    pub fn state(&self) -> LinkState {
+        *self.state.lock()
+    }
+
+    pub fn change(&self, change: impl FnOnce(&mut LinkState)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        let relayed = relay::LinkState {
+            blocked: state.is_cut,
+            delay: state.delay,
+            jitter: state.jitter,
+            bytes_per_second: state.bandwidth.map(|rate| (rate.bits_per_second / 8.0) as u64),
+            ..relay::LinkState::HEALTHY
+        };
+        self.directions.iter().for_each(|direction| direction.set(relayed));
     }
 
     /// Silently ends the open connections, as a firewall does that has lost its state.
     pub fn forget_connections(&self) {
-        self.forgotten.send_replace(());
-    }
-
-    /// Queues `bytes` for the bandwidth of one direction, and returns when they have left.
-    fn departure(&self, is_upward: bool, bytes: usize) -> Instant {
-        let now = Instant::now();
-        let Some(bandwidth) = self.state.borrow().bandwidth else { return now };
-        let time = Duration::from_secs_f64(8.0 * bytes as f64 / bandwidth.bits_per_second);
-        let free_at = &mut self.free_at.lock()[usize::from(is_upward)];
-        *free_at = now.max(*free_at) + time;
-        *free_at
-    }
-
-    async fn until_open(&self) {
-        // This link holds the sender, so the wait cannot fail.
-        let _ = self.state.subscribe().wait_for(|state| !state.is_cut).await;
+        self.directions.iter().for_each(Direction::forget);
     }
 }
 
@@ -123,76 +114,23 @@ pub async fn open(to: SocketAddr, link: Arc<Link>, is_upward: bool) -> std::io::
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            runtime::spawn(relay_connection(client, to, Arc::clone(&link), is_upward));
+            let link = Arc::clone(&link);
+            runtime::spawn(async move {
+                let there = &link.directions[usize::from(is_upward)];
+                let back = &link.directions[usize::from(!is_upward)];
+                relay::pass(client, to, there, back, || ()).await;
+            });
         }
     });
     Ok(address)
 }
 
-async fn relay_connection(mut client: TcpStream, to: SocketAddr, link: Arc<Link>, is_upward: bool) {
-    link.until_open().await;
-    let Ok(mut server) = TcpStream::connect(to).await else { return };
-    for stream in [&client, &server] {
-        // Ignore errors, because a failure to set `TCP_NODELAY` only adds latency.
-        let _ = stream.set_nodelay(true);
-    }
-    let mut forgotten = link.forgotten.subscribe();
-    let (client_read, client_write) = client.split();
-    let (server_read, server_write) = server.split();
-    // Nodes never half-close a connection, so the end of either direction ends both.
-    tokio::select! {
-        () = forward(client_read, server_write, &link, is_upward) => return,
-        () = forward(server_read, client_write, &link, !is_upward) => return,
-        _ = forgotten.changed() => {}
-    }
-    tokio::join!(discard(client), discard(server));
-}
-
-async fn discard(mut stream: TcpStream) {
-    // An error ends the connection too.
-    let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
-}
-
-async fn forward(
-    mut from: impl AsyncRead + Unpin,
-    mut to: impl AsyncWrite + Unpin,
-    link: &Link,
-    is_upward: bool,
-) {
-    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
-    let reading = async move {
-        loop {
-            let is_limited = link.state.borrow().bandwidth.is_some();
-            let mut chunk = Vec::with_capacity(if is_limited { TURN_BYTES } else { CHUNK_BYTES });
-            match from.read_buf(&mut chunk).await {
-                Ok(0) | Err(_) => return,
-                Ok(_) => {}
-            }
-            let LinkState { delay, jitter, .. } = *link.state.borrow();
-            let departure = link.departure(is_upward, chunk.len());
-            let due = departure + delay + jitter.mul_f64(rand::random());
-            if sender.send((due, chunk)).await.is_err() {
-                return;
-            }
-            if departure > Instant::now() + BACKLOG {
-                tokio::time::sleep_until(departure - BACKLOG).await;
-            }
-        }
-    };
-    let writing = async move {
-        while let Some((due, chunk)) = chunks.recv().await {
-            tokio::time::sleep_until(due).await;
-            link.until_open().await;
-            if to.write_all(&chunk).await.is_err() {
-                return;
-            }
-        }
-    };
-    tokio::join!(reading, writing);
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tokio::time::Instant;
+
     use super::*;
 
     /// The address of a relay to a server that returns what it receives.
@@ -222,11 +160,11 @@ mod tests {
             Link::new(LinkState { delay: Duration::from_millis(40), ..LinkState::default() });
         let mut client = TcpStream::connect(echo_server(&link).await).await.expect("connects");
         assert!(echo(&mut client, &[1]).await >= Duration::from_millis(80));
-        link.state.send_modify(|state| state.is_cut = true);
+        link.change(|state| state.is_cut = true);
         let free = Arc::clone(&link);
         tokio::spawn(async move {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            free.state.send_modify(|state| state.is_cut = false);
+            free.change(|state| state.is_cut = false);
         });
         assert!(echo(&mut client, &[2]).await >= Duration::from_millis(190));
     }
