@@ -124,6 +124,8 @@ pub struct Recovery {
     order: watch::Sender<Option<Order>>,
     /// Locked after `record`.
     withdrawal: Mutex<Option<Withdrawal>>,
+    /// The nodes that were declared lost. An order that counts on one of them is out of date.
+    lost_nodes: Mutex<BTreeSet<u32>>,
 }
 
 impl Service for Recovery {
@@ -231,7 +233,9 @@ impl Recovery {
     ) -> Result<Arc<Recovery>, Exit> {
         let stored = Record::read(&directory.path)?;
         let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
-        let recovery = Arc::new(Recovery { record, order, withdrawal: Mutex::default() });
+        let lost_nodes = Mutex::new(directory.identity.lost_nodes.clone());
+        let withdrawal = Mutex::default();
+        let recovery = Arc::new(Recovery { record, order, withdrawal, lost_nodes });
         rpc.register(ServiceId::RecoveryOrder, recovery.clone());
         let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
             return Ok(recovery);
@@ -247,6 +251,9 @@ impl Recovery {
             None => recovery.agree(directory, network, &mut record).await?,
         };
         let Some(plan) = plan else {
+            // A survivor that has not withdrawn would send its order again if it returned.
+            let absent = abandon::absent_survivors(&recovery, &record.order);
+            recovery.declare_lost(directory, &absent)?;
             recovery.forget(&directory.path)?;
             tracing::warn!(lost = ?record.order.lost, "abandoned the recovery");
             return Ok(recovery);
@@ -257,10 +264,7 @@ impl Recovery {
             LostIds::new(skip, &plan.sequences).write(&directory.path)?;
         }
         let lost = &record.order.lost;
-        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
-        // copied data directory, the file has a different cluster id.
-        directory.identity.lost_nodes.extend(lost);
+        recovery.declare_lost(directory, lost)?;
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());
         blocking(move || edit_log(&path, &identity, &plan)).await?;
@@ -279,6 +283,19 @@ impl Recovery {
     fn store(&self, directory: &Path, record: &Record) -> Result<(), Exit> {
         record.write(directory)?;
         *self.record.lock() = Some(record.clone());
+        Ok(())
+    }
+
+    fn declare_lost(
+        &self,
+        directory: &mut DataDirectory,
+        lost: &BTreeSet<u32>,
+    ) -> Result<(), Exit> {
+        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
+        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
+        // copied data directory, the file has a different cluster id.
+        directory.identity.lost_nodes.extend(lost);
+        self.lost_nodes.lock().extend(lost);
         Ok(())
     }
 
@@ -370,6 +387,10 @@ impl Recovery {
                 Err(format!("a recovery without nodes {:?} is in progress", record.order.lost))
             }
             Some(_) | None => {
+                let lost = self.lost_nodes.lock();
+                if let Some(node) = order.survivors.keys().find(|node| lost.contains(node)) {
+                    return Err(format!("node {node} was declared lost; add it to --lost"));
+                }
                 self.order.send_replace(Some(order));
                 Ok(OrderResponse::Stopping)
             }

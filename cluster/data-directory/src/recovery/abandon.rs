@@ -167,6 +167,13 @@ async fn check(
     objection(&answers, lost).map_or(Ok(()), Err)
 }
 
+/// The survivors that the operator has declared lost to abandon the recovery.
+pub(super) fn absent_survivors(recovery: &Recovery, order: &Order) -> BTreeSet<u32> {
+    let withdrawal = recovery.withdrawal.lock();
+    let lost = withdrawal.iter().flat_map(|withdrawal| &withdrawal.lost);
+    lost.copied().filter(|node| order.survivors.contains_key(node)).collect()
+}
+
 fn request_withdrawal(recovery: &Recovery, lost: BTreeSet<u32>) {
     recovery.withdrawal.lock().get_or_insert_default().lost.extend(lost);
 }

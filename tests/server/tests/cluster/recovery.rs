@@ -137,6 +137,15 @@ async fn interrupted_recovery_is_abandoned_only_if_no_survivor_can_have_its_plan
 
     let abandoned = recover(&survivors[0], &lost, &["--abandon", "--wait", "60s"]);
     assert_eq!(abandoned.code, Some(0), "{abandoned:?}\n{}", survivors[0].log());
+    // The third returns with the order, which must stop nobody.
+    let file = survivors[2].data_directory().join("recovery.json");
+    std::fs::write(file, record.to_string()).expect("written");
+    survivors[2].spawn();
+    let has_asked = || survivors[2].log().contains("waiting for the other survivors").then_some(());
+    assert!(poll(LIMIT, has_asked).is_some(), "{}", survivors[2].log());
+    plan(&survivors[0], &lost);
+    refuses(&survivors[0], &lost, "no recovery is waiting");
+    survivors[2].kill();
     plan(&survivors[1], &lost);
     let done = recover(&survivors[1], &lost, &["--allow-data-loss", "--wait", "60s"]);
     assert_eq!(done.code, Some(0), "{done:?}\n{}", survivors[1].log());
