@@ -165,6 +165,8 @@ pub enum Occasion {
         now: u64,
         /// When the file was last changed, in the same unit.
         saved_at: u64,
+        /// An edit takes effect now, even if its file was prepared earlier.
+        is_reload: bool,
         /// A file that the node sees for the first time counts as edited.
         is_new_file_edited: bool,
     },
@@ -228,10 +230,10 @@ impl NodeCopy {
         let known = self.record.files.get(name).map(|file| file.rank);
         let rank = match when {
             Occasion::Separate(rank) => rank,
-            Occasion::Shared { now, saved_at, is_new_file_edited }
+            Occasion::Shared { now, saved_at, is_reload, is_new_file_edited }
                 if is_changed.unwrap_or(is_new_file_edited) =>
             {
-                let time = if is_changed.is_some() { saved_at } else { now };
+                let time = if is_changed.is_some() && !is_reload { saved_at } else { now };
                 // The previous edit may come from a node whose clock is ahead.
                 Rank::Edited(match known {
                     Some(Rank::Edited(previous)) => time.max(previous.saturating_add(1)),
@@ -276,7 +278,12 @@ mod tests {
     }
 
     fn load_later(node: &mut NodeCopy, text: Option<&str>, saved_at: u64, now: u64) {
-        node.load(NAME, NAME, text, Occasion::Shared { now, saved_at, is_new_file_edited: false });
+        node.load(
+            NAME,
+            NAME,
+            text,
+            Occasion::Shared { now, saved_at, is_reload: false, is_new_file_edited: false },
+        );
     }
 
     /// Lets each node exchange twice with the stored record, and returns the texts that they enforce.

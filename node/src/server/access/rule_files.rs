@@ -158,9 +158,9 @@ impl RuleFiles {
         let Texts { own_rules, rules, maps } = self.read(state, is_reload)?;
         state.own_rules = own_rules;
         let is_restored = std::mem::take(&mut state.copy.is_restored);
-        let when = state.occasion(&self.rules, is_restored);
+        let when = state.occasion(&self.rules, is_reload, is_restored);
         let is_edited = state.copy.load(RULES_FILE, RULES_FILE, rules.as_deref(), when);
-        let when = state.occasion(&self.maps, is_restored);
+        let when = state.occasion(&self.maps, is_reload, is_restored);
         state.copy.load(MAPS_FILE, MAPS_FILE, maps.as_deref(), when);
         let paths = key_files(&state.copy.record);
         let places = Vec::from_iter(paths.keys().map(|path| self.place_of(path)));
@@ -197,7 +197,7 @@ impl RuleFiles {
         if data_directory_of(&file).is_some_and(|owner| !is_same_folder(owner, &self.data_dir)) {
             state.copy.borrowed.insert(place.clone());
         }
-        let when = state.occasion(&file, is_edited);
+        let when = state.occasion(&file, false, is_edited);
         let is_borrowed = state.is_shared() && state.copy.borrowed.contains(&place);
         let copy = &mut state.copy;
         let was_in_force = copy.record.text(&name).is_some_and(|old| copy.has_loaded(&place, old));
@@ -299,7 +299,12 @@ impl RuleFiles {
                 warnings.push(format!(
                     "{shown} is outdated, and the cluster's version applies instead. {remedy} before you edit it."
                 ));
-            } else if state.copy.is_superseded(&name, &place, &text, state.occasion(&file, false)) {
+            } else if state.copy.is_superseded(
+                &name,
+                &place,
+                &text,
+                state.occasion(&file, false, false),
+            ) {
                 warnings.push(format!(
                     "{shown} was saved before the cluster's version, which applies instead. {remedy}, or save it again and reload to replace the cluster's."
                 ));

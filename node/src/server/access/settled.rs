@@ -17,7 +17,10 @@ const WAIT_LIMIT: Duration = Duration::from_secs(2);
 /// would not do: a new owner, which many volumes get at each mount, would make an old edit new.
 pub(super) fn changed_at(file: &Path) -> Option<u64> {
     let nanos = |metadata: Metadata| {
-        metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
+        // A modification time can be set to the future, but the change time cannot.
+        let written = (metadata.mtime(), metadata.mtime_nsec());
+        let (seconds, nanos) = written.min((metadata.ctime(), metadata.ctime_nsec()));
+        seconds.saturating_mul(1_000_000_000).saturating_add(nanos)
     };
     let target = nanos(file.metadata().ok()?);
     let link = nanos(file.symlink_metadata().ok()?);

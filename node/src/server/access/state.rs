@@ -127,14 +127,11 @@ pub(super) fn forget_unused_files(record: &mut Record) {
 
 /// Whether a witness or a standby has rules that nobody has edited for the whole cluster, and that
 /// would become the primary's. Adding or upgrading such a node must not change who can log in there.
-/// Beside kept rules they are harmless, because they replace none.
 fn is_withheld(stored: &Record, copy: &Record, delivery: Delivery) -> bool {
     let is_unedited = |rules: &Text| {
         rules.rank <= Rank::Kept && stored.text(RULES_FILE) != Some(rules.text.as_str())
     };
-    delivery == Delivery::Forwarded
-        && stored.kept(RULES_FILE).is_none()
-        && copy.files.get(RULES_FILE).is_some_and(is_unedited)
+    delivery == Delivery::Forwarded && copy.files.get(RULES_FILE).is_some_and(is_unedited)
 }
 
 /// The stored record with what `copy` has that is newer; `None` if it has nothing.
@@ -179,11 +176,11 @@ impl State {
         self.is_shared
     }
 
-    pub fn occasion(&self, file: &Path, is_new_file_edited: bool) -> Occasion {
+    pub fn occasion(&self, file: &Path, is_reload: bool, is_new_file_edited: bool) -> Occasion {
         let now = machine_time().0;
         let saved_at = changed_at(file).map_or(now, |time| time.min(now));
         match (self.is_shared, self.role.serves_sql()) {
-            (true, _) => Occasion::Shared { now, saved_at, is_new_file_edited },
+            (true, _) => Occasion::Shared { now, saved_at, is_reload, is_new_file_edited },
             (false, true) => Occasion::Separate(Rank::Kept),
             // The file of a node without clients has protected nobody, and may be of any age.
             (false, false) => Occasion::Separate(Rank::Found),

@@ -447,6 +447,17 @@ async fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
     assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
     assert_eq!(set_rules(&second, &forgotten).await, "t");
     until_intern_is(ADMITTED, &first).await;
+
+    // A file that was prepared before a draft counts from its reload.
+    let prepared = rules_file(&first).with_extension("reviewed");
+    fs::write(&prepared, NO_INTERN).expect("written");
+    second.kill();
+    fs::write(rules_file(&second), format!("# a draft\n{PASSWORDS}")).expect("written");
+    assert_eq!(log_in(&first, "intern", "p").await, ADMITTED);
+    fs::rename(prepared, rules_file(&first)).expect("moved");
+    assert_eq!(reload(&first).await, "t");
+    second.restart();
+    assert_eq!(log_in(&second, "intern", "p").await, REJECTED);
 }
 
 #[tokio::test(flavor = "multi_thread")]
