@@ -22,7 +22,7 @@ use catalog::{Catalog, Column, ConstraintKind, IndexKey, Relation, UserTypeKind}
 use types::{Datum, Oid};
 
 use super::magnitudes::{
-    DEPTH_MAX, Source, binary, builtin_call, declared_width, integer, last_digits_of_pattern,
+    DEPTH_MAX, Source, binary, builtin_call, declared_width, digits_of_pattern, integer,
     magnitude_at, magnitude_of_type, text, with_digits, without_casts,
 };
 
@@ -204,7 +204,7 @@ impl Limits {
             } else if let Some(("~" | "~*", left, right)) = binary(condition)
                 && is_value(left)
             {
-                self.digits.extend(text(right).and_then(last_digits_of_pattern));
+                self.digits.extend(text(right).and_then(digits_of_pattern));
             }
         }
     }

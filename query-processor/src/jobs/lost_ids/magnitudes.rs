@@ -25,11 +25,14 @@ pub fn declared_width(column: &Column) -> Option<i128> {
     (is_text && column.modifier > LENGTH_HEADER).then(|| (column.modifier - LENGTH_HEADER).into())
 }
 
-/// The most digits that a regular expression such as `^N[0-9]{1,6}$` allows at its end.
-pub fn last_digits_of_pattern(pattern: &str) -> Option<i128> {
-    let (class, counts) = pattern.strip_suffix("}$")?.rsplit_once('{')?;
-    let is_digit = ["[0-9]", r"\d", "[[:digit:]]"].iter().any(|digit| class.ends_with(digit));
-    counts.rsplit(',').next()?.parse().ok().filter(|_| is_digit)
+/// The most digits that a regular expression such as `^N[0-9]{1,6}$` allows. In any pattern but a
+/// fixed prefix and digits, they may belong to something else than the id.
+pub fn digits_of_pattern(pattern: &str) -> Option<i128> {
+    let (start, counts) = pattern.strip_prefix('^')?.strip_suffix("}$")?.rsplit_once('{')?;
+    let classes = ["[0-9]", r"\d", "[[:digit:]]"];
+    let prefix = classes.into_iter().find_map(|class| start.strip_suffix(class))?;
+    let is_fixed = prefix.chars().all(|one| one.is_alphanumeric() || "-_/# ".contains(one));
+    is_fixed.then(|| counts.rsplit(',').next()?.parse().ok())?
 }
 
 pub fn with_digits(digits: i128) -> i128 {
@@ -81,13 +84,14 @@ pub fn magnitude_at(
         return arguments.iter().find_map(|argument| within(argument, magnitude));
     }
     if let Some((operator, left, right)) = binary(node) {
-        if !matches!(operator, "+" | "-" | "*" | "/" | "||") {
-            // A remainder or a mask, for example, does not grow with the id.
+        if matches!(operator, "%" | "&" | ">>") {
+            // The result does not grow with the id, or only slowly.
             return within(left, UNLIMITED).or_else(|| within(right, UNLIMITED));
         }
         let beside = |other: &Node| match (operator, integer(other)) {
             ("*", Some(factor)) => magnitude / factor.abs().max(1),
             ("/", Some(divisor)) => magnitude.saturating_mul(divisor.abs()).min(UNLIMITED),
+            ("<<", Some(bits)) => magnitude >> bits.clamp(0, 64),
             ("+" | "-", Some(term)) => magnitude - term.abs(),
             ("||", _) => without_characters(width(source, other, depth)),
             _ => magnitude,
@@ -114,10 +118,17 @@ pub fn magnitude_at(
             let beside_others = |(argument, own)| within(argument, without_characters(total - own));
             return arguments.into_iter().zip(widths).find_map(beside_others);
         }
-        "abs" | "btrim" | "int2" | "int4" | "int8" | "lower" | "ltrim" | "numeric" | "replace"
-        | "reverse" | "rtrim" | "text" | "to_hex" | "upper" => magnitude,
-        // A limit that does not exist would make ids repeat. `mod` and `md5`, for example, have none.
-        _ => UNLIMITED,
+        // These do not grow with the id, and a limit that does not exist would make ids repeat.
+        "ascii" | "bit_count" | "bit_length" | "char_length" | "character_length" | "length"
+        | "ln" | "log" | "log10" | "md5" | "mod" | "octet_length" | "sign" | "width_bucket" => {
+            UNLIMITED
+        }
+        name if name.starts_with("hash") || name.starts_with("sha") => UNLIMITED,
+        "overlay" => {
+            let start = arguments.get(2).copied().and_then(integer);
+            without_characters(start.map_or(0, |start| start - 1))
+        }
+        _ => magnitude,
     };
     arguments.into_iter().find_map(|argument| within(argument, narrowed))
 }

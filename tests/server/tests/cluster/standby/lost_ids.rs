@@ -13,7 +13,7 @@ use super::{catch_up, run, small};
 
 /// Each table's ids have another limit.
 #[rustfmt::skip]
-const TABLES: [(&str, &str); 32] = [
+const TABLES: [(&str, &str); 35] = [
     ("big", "(id bigserial primary key)"),
     ("tiny", "(id smallserial primary key)"),
     ("falling", "(id int generated always as identity (increment -70) primary key)"),
@@ -43,6 +43,9 @@ const TABLES: [(&str, &str); 32] = [
     ("doubled", "(id bigserial, twice bigint generated always as (id * 2) stored check (twice < 90000))"),
     ("yearly", "(id varchar(14) default 'INV-' || extract(year from now()) || '-' || nextval('yearly_s'))"),
     ("matched", "(id text default 'N' || nextval('matched_s') check (id ~ '^N[0-9]{1,5}$'))"),
+    ("invoiced", "(id text default nextval('invoiced_s') || '/27' check (id ~ '^[0-9]+/[0-9]{2}$'))"),
+    ("lettered", "(id varchar(5) default translate(nextval('lettered_s')::text, '0', 'Z'))"),
+    ("shifted", "(id int default nextval('shifted_s') << 12)"),
     ("grandparent", "(id bigserial primary key)"),
     ("parent", "(id bigserial primary key)"),
     ("parted", "(id bigserial primary key) partition by range (id)"),
@@ -71,7 +74,7 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
 async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
     let mut old = Server::start(small());
     let sequences = "narrow digits padded scaled typed joined filled dated trailing short \
-                     named path yearly matched";
+                     named path yearly matched invoiced lettered shifted";
     let create = |name| format!("create sequence {name}_s");
     let mut schema = Vec::from_iter(sequences.split(' ').map(create));
     schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
