@@ -98,19 +98,25 @@ pub fn check_index_build(session: &Session, create: &CreateIndex) -> SqlResult<(
 }
 
 /// Waits for the running jobs on the tables whose rows the statement scans or rewrites, because
-/// their commits would abort it. After a wait it fails with 40001, so call it only for a statement
-/// that will then be retried.
+/// their commits would abort it, and for those on the objects of its own jobs. After a wait it
+/// fails with 40001, so call it only for a statement that will then be retried.
 pub async fn yield_to_running_jobs(
     environment: &StatementEnvironment,
     effects: &DdlEffects,
     jobs: &[Job],
 ) -> SqlResult<()> {
     let is_scanned = |table| effects.schema.contains(&SchemaUse::DefinitionAndRows(TableId(table)));
-    if !scans_rows(effects) || jobs.iter().any(|job| !matches!(job.task, Task::Rewrite(_))) {
+    let is_exposed =
+        scans_rows(effects) && jobs.iter().all(|job| matches!(job.task, Task::Rewrite(_)));
+    if !is_exposed && jobs.is_empty() {
         return Ok(());
     }
+    let is_in_the_way = |other: &Job| {
+        is_exposed && is_scanned(other.relation)
+            || jobs.iter().any(|job| job.object == other.object)
+    };
     let mut running = job_record::all(&environment.services)?;
-    running.retain(|job| job.state == State::Running && is_scanned(job.relation));
+    running.retain(|job| job.state == State::Running && is_in_the_way(job));
     let Some(first) = running.first() else { return Ok(()) };
     // The transaction will be rolled back, so it need not make others wait meanwhile.
     environment.transaction.release_locks();

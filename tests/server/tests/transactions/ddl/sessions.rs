@@ -112,7 +112,9 @@ async fn second_validation_does_not_take_over_a_running_one() {
     let job = rows(&client, validate).await.remove(0);
     run(&other, "begin; select").await;
     assert_eq!(failure(&other, validate).await, "40001");
-    run(&other, "rollback; select setval('go', 1000000)").await;
+    run(&other, "rollback; set statement_timeout = '300ms'").await;
+    assert_eq!(failure(&other, validate).await, "57014");
+    run(&client, "select setval('go', 1000000)").await;
     run(&client, &format!("select sys.wait_for_job({job})")).await;
     let valid = "select convalidated from pg_constraint where conname = 'c'";
     assert_eq!(rows(&client, valid).await, ["t"]);
