@@ -52,6 +52,8 @@ pub struct PlanOptions<'a> {
     pub parameter_types: &'a [Oid],
     /// Whether the statement fills a materialized view. Only such a statement may write to one.
     pub fills: bool,
+    /// The stored text of the query with which the statement fills a relation.
+    pub definition: Option<&'a str>,
     /// The statement is internal and bypasses row-level security.
     pub ignores_policies: bool,
     /// Whether the statement was generated from a definition in the catalog. Privileges on the
@@ -167,9 +169,8 @@ fn bind_text(
     let owner = catalog::bound::Owner::Relation(relation);
     let parsed = catalog::bound::expression(catalog.catalog_snapshot(), owner, sql)?;
     let clause = bind::scope::Clause::Other;
-    let bound = Binder::new(catalog).definition_of(relation, sql, |binder| {
-        bind_over_row(binder, relation, &parsed, target, clause)
-    });
+    let bound = Binder::new(catalog)
+        .definition(sql, |binder| bind_over_row(binder, relation, &parsed, target, clause));
     bound.map_err(|mut failure| {
         failure.fields_mut().location = None;
         failure

@@ -641,7 +641,11 @@ fn populate(environment: &Arc<StatementEnvironment>, table: Oid, text: &str) -> 
         returning: None,
         location: 0,
     }));
-    let options = planner::PlanOptions { fills: true, ..planner::PlanOptions::default() };
+    let options = planner::PlanOptions {
+        fills: true,
+        definition: Some(text),
+        ..planner::PlanOptions::default()
+    };
     let mut plan = planner::plan_statement(&insert, &**environment, &options)?;
     // Skip the privilege check on the target: filling a relation from its query needs no INSERT
     // privilege on it.

@@ -38,7 +38,7 @@ pub fn text_body_path(catalog: &Catalog, routine: &Routine) -> Vec<Oid> {
 }
 
 /// Whether a name in the routine's text body may resolve to the function or operator `object`. It
-/// may if the body used its function when it was created, if no other operator has its name, or if
+/// may if the body used its function when it was created, if no other operator on the path has its name, or if
 /// its owner has the privileges of the routine's owner or of its own schema's owner.
 pub fn text_body_trusts(catalog: &Catalog, routine: &Routine, object: Oid) -> bool {
     let of_operator = catalog.operator(object).map(|one| (one.function, one.owner, one.schema));
@@ -46,12 +46,14 @@ pub fn text_body_trusts(catalog: &Catalog, routine: &Routine, object: Oid) -> bo
     // The constructors of range types have no descriptor.
     let Some((function, owner, schema)) = of_operator.or_else(of_routine) else { return true };
     routine.depends_on.contains(&function)
-        || catalog.operator(object).is_some_and(|one| has_unique_name(catalog, one))
+        || catalog.operator(object).is_some_and(|one| has_unique_name(catalog, routine, one))
         || has_privileges_of(catalog, owner, routine.owner)
         || catalog.schema(schema).is_some_and(|one| has_privileges_of(catalog, owner, one.owner))
 }
 
-fn has_unique_name(catalog: &Catalog, operator: &Operator) -> bool {
+fn has_unique_name(catalog: &Catalog, routine: &Routine, operator: &Operator) -> bool {
     let is_built_in = functions::tables::all_operators().any(|one| one.name == operator.name);
-    !is_built_in && catalog.operators().filter(|one| one.name == operator.name).count() == 1
+    let path = text_body_path(catalog, routine);
+    let visible = catalog.operators().filter(|one| path.contains(&one.schema));
+    !is_built_in && visible.filter(|one| one.name == operator.name).count() == 1
 }

@@ -7,10 +7,9 @@
 //!
 //! 1. a built-in operator;
 //! 2. an operator on which the definition depends;
-//! 3. if it records none, an operator in its own schema;
-//! 4. another operator. Several are ambiguous, unless all are trusted and differ in their types.
+//! 3. another operator. Several are ambiguous, unless all are trusted and differ in their types.
 //!
-//! In 3 and 4, an untrusted operator does not count if a trusted one is older. An operator is trusted
+//! In 3, an untrusted operator does not count if a trusted one is older. An operator is trusted
 //! if it belongs to a superuser, or to the owner of the database or of an operand's type.
 
 use std::collections::BTreeSet;
@@ -27,23 +26,11 @@ use types::Oid;
 
 use crate::CatalogView;
 
-/// The stored definition that is being bound.
-pub(crate) struct Definition {
-    pub text: String,
-    pub schema: Oid,
-}
-
-/// Keeps only the preferred operators, unless there are none.
-fn prefer(operators: &mut Vec<&Arc<Operator>>, is_preferred: impl Fn(&Operator) -> bool) {
-    if operators.iter().any(|one| is_preferred(one)) {
-        operators.retain(|one| is_preferred(one));
-    }
-}
-
-/// The user-defined operators among which the name is resolved.
+/// The user-defined operators among which the name is resolved. `stored` is the text of the
+/// definition, if it is known.
 pub(super) fn candidates(
     view: &dyn CatalogView,
-    stored: Option<&Definition>,
+    stored: Option<&str>,
     name: &str,
     left: Option<Oid>,
     right: Oid,
@@ -61,8 +48,12 @@ pub(super) fn candidates(
     if fitting.is_empty() || resolve_operator(types, name, left, right).is_ok() {
         return Ok(UserDefinedOperators::default());
     }
-    if let Some(tree) = stored.and_then(|stored| Tree::decode(&stored.text)) {
-        prefer(&mut fitting, |one| tree.references.contains(&Reference::Operator(one.oid)));
+    if let Some(tree) = stored.and_then(Tree::decode) {
+        let is_used =
+            |one: &&Arc<Operator>| tree.references.contains(&Reference::Operator(one.oid));
+        if fitting.iter().any(is_used) {
+            fitting.retain(is_used);
+        }
     }
     let is_trusted = |operator: &Operator| {
         let owners = left.into_iter().chain([right]).map(|ty| type_owner(catalog, ty));
@@ -71,9 +62,6 @@ pub(super) fn candidates(
     };
     if let Some(oldest) = fitting.iter().filter(|one| is_trusted(one)).map(|one| one.oid).min() {
         fitting.retain(|one| one.oid < oldest || is_trusted(one));
-    }
-    if let Some(stored) = stored {
-        prefer(&mut fitting, |one| one.schema == stored.schema);
     }
     let signatures = BTreeSet::from_iter(fitting.iter().map(|one| (one.left, one.right)));
     let are_trusted = fitting.iter().all(|one| is_trusted(one));

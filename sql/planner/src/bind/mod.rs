@@ -116,6 +116,7 @@ pub(crate) fn bind(
             && !options.ignores_policies
             && !options.ignores_collations)
             .then(Inlining::default),
+        definition: options.definition.map(str::to_owned),
         names_rows: options.names_rows,
         ignores_arbiters: options.ignores_arbiters,
         ignores_collations: options.ignores_collations,
@@ -168,8 +169,8 @@ pub(crate) struct Binder<'a> {
     /// Records what each syntax node resolved to. It is `Some` only while binding a definition,
     /// such as a view, that will be stored in the catalog.
     notes: Option<Box<stored::Notes>>,
-    /// The view, policy or table expression that is being bound.
-    definition: Option<implied_operators::Definition>,
+    /// The stored text of the view, policy or table expression that is being bound.
+    definition: Option<String>,
 }
 
 impl<'a> Binder<'a> {
@@ -239,16 +240,10 @@ impl<'a> Binder<'a> {
         result
     }
 
-    /// Like [`Binder::stored_text`], for the definition `text` of `relation`.
-    pub(crate) fn definition_of<T>(
-        &mut self,
-        relation: &catalog::Relation,
-        text: &str,
-        run: impl FnOnce(&mut Self) -> T,
-    ) -> T {
+    /// Like [`Binder::stored_text`], for a definition whose stored `text` is known.
+    pub(crate) fn definition<T>(&mut self, text: &str, run: impl FnOnce(&mut Self) -> T) -> T {
         self.stored_text(|binder| {
-            let (text, schema) = (text.to_owned(), relation.schema);
-            binder.definition = Some(implied_operators::Definition { text, schema });
+            binder.definition = Some(text.to_owned());
             run(binder)
         })
     }

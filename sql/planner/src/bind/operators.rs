@@ -229,8 +229,14 @@ pub(super) fn lookup_operator(
     }
     let name = if name == "!=" { "<>" } else { name };
     let candidates = if binder.origin.is_stored() && written.is_none() {
-        implied_operators::candidates(binder.catalog, binder.definition.as_ref(), name, left, right)
-            .map_err(|failure| failure.located(location))?
+        implied_operators::candidates(
+            binder.catalog,
+            binder.definition.as_deref(),
+            name,
+            left,
+            right,
+        )
+        .map_err(|failure| failure.located(location))?
     } else {
         let mut operators = binder.catalog.operators(written, name);
         operators.retain(|operator| admits(binder.catalog, pin, operator.oid));

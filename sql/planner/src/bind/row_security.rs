@@ -174,7 +174,7 @@ fn bind_policy_condition(
         binder.scopes = Scopes::only(Level::with_item(item));
         binder.nested(|binder| {
             let bound = binder.in_clause(Clause::Where, |binder| {
-                binder.definition_of(relation, sql, |binder| bind_expr(binder, &parsed))
+                binder.definition(sql, |binder| bind_expr(binder, &parsed))
             })?;
             coerce_to_boolean(binder, bound, "POLICY", 0)
         })

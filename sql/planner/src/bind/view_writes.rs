@@ -477,6 +477,7 @@ fn bind_each_layer(
     let mut layers = Vec::new();
     for (number, layer) in through.layers.iter().enumerate().rev() {
         binder.privileges.set_role(checked_role(&layer.view));
+        binder.definition = layer.view.view.as_ref().map(|view| view.query.clone());
         super::from::rename(&mut columns, Some(&layer.below), &layer.below.name)?;
         binder.scopes = Scopes::only(Level::new(Boundary::Open));
         if !layers.is_empty() {

@@ -28,9 +28,8 @@ pub(super) fn bind_view_query(
     binder.privileges.require_rows(relation);
     let query = catalog::bound::query(binder.catalog.catalog_snapshot(), &view.query)?;
     let owner = checked_role(relation);
-    let mut bound = binder.definition_of(relation, &view.query, |binder| {
-        bind_isolated_query(binder, &query, owner, lock)
-    })?;
+    let mut bound = binder
+        .definition(&view.query, |binder| bind_isolated_query(binder, &query, owner, lock))?;
     let mut seen = std::collections::BTreeSet::new();
     let mut copies = Vec::new();
     for (output, column) in bound.outputs.iter_mut().zip(relation.live_columns()) {

@@ -112,6 +112,8 @@ const IMPLIED_OPERATORS: &[Case] = &[
       create operator = (leftarg = json, rightarg = json, function = same);
       create view joined as select v::text from a natural join b;
       create view compared as select v::text from a where (1, v) = (select 1, v from b);
+      create view linked as select * from a where exists (select from (select a.v) s join b using (v));
+      create materialized view kept as select v::text from a natural join b;
       create function counted() returns bigint security definer
         return (select count(*) from a join b using (v));
       alter table a enable row level security;
@@ -128,6 +130,8 @@ const IMPLIED_OPERATORS: &[Case] = &[
       create operator tools.= (leftarg = json, rightarg = json, function = own.always)", ""),
     ("table public.joined", "1"),
     ("select public.counted()", "ERROR 42725"),
+    ("update public.linked set v = v returning v::text", "1"),
+    ("refresh materialized view public.kept; table public.kept", "1"),
     ("drop schema tools cascade", ""),
     ("reset role; alter operator public.= (json, json) owner to current_user", ""),
     ("set role caller; table public.joined", "1"),
