@@ -78,7 +78,10 @@ pub fn install(plan: &Plan, trace: Trace) {
     }
     let mut random = Random::new(plan.seed ^ 0x6D69_7363_6869_6566);
     let may = !["calm", "transit"].contains(&plan.mix.as_str());
-    let on = Site::ALL.map(|_| random.per_mille(250) && may);
+    let on = Site::ALL.map(|site| match plan.only_site {
+        Some(only) => site == only,
+        None => random.per_mille(250) && may,
+    });
     let injector =
         SeededInjector { random: Mutex::new(random), on, start_yields: start_yields(), trace };
     // Ignore the error if an injector is already installed. That happens only in tests that create

@@ -49,6 +49,7 @@ pub enum Mutant {
     Journal(journal::Mutation),
     Advisory(advisory::Mutation),
     Collection(collection::Mutation),
+    Locks(locks::Mutation),
     Notifications(notifications::Mutation),
     Sequences(sequences::Mutation),
     /// The position of a bug in [`coordination::bugs`].
@@ -59,16 +60,12 @@ impl Mutant {
     /// The scenario that detects the bug. Otherwise the fault mix that reaches the mutated code, if
     /// the rotation seldom does.
     pub fn mix(self) -> Option<&'static str> {
-        use journal::Mutation::CountLearner;
         if let Some((_, scenario, _)) = CASES.iter().find(|(mutant, ..)| *mutant == self) {
             return Some(scenario.name);
         }
         match self {
-            Mutant::Replication(_) => Some("standbys"),
-            Mutant::Journal(CountLearner) => Some("regions"),
-            Mutant::Membership(Member::IgnoreLogReports | Member::SkipWaitForVoters)
-            | Mutant::Journal(_) => Some("old-copies"),
-            Mutant::Membership(Member::WitnessSkipsPositions | Member::RemoveVoterFirst) => None,
+            Mutant::Membership(Member::SkipWaitForVoters) => Some("old-copies"),
+            Mutant::Membership(Member::RemoveVoterFirst) => None,
             Mutant::Membership(Member::DropBeforeCopy | Member::LeaveBeforeCopy) => Some("grow"),
             Mutant::Moves(storage::moves::Mutation::ReadsTooFewSlots) => Some("tenants"),
             Mutant::Membership(_) | Mutant::Moves(_) => Some("gains"),
@@ -94,6 +91,7 @@ impl Mutant {
             Mutant::Journal(mutation) => mutation.inject(),
             Mutant::Advisory(mutation) => mutation.inject(),
             Mutant::Collection(mutation) => mutation.inject(),
+            Mutant::Locks(mutation) => mutation.inject(),
             Mutant::Notifications(mutation) => mutation.inject(),
             Mutant::Sequences(mutation) => mutation.inject(),
             Mutant::Coordination(number) => {
@@ -380,5 +378,37 @@ const DESCRIBED: &[(&str, Mutant)] = &[
     (
         "nextval does not wait for a pending setval",
         Mutant::Sequences(sequences::Mutation::IgnorePendingEpoch),
+    ),
+    (
+        "advisory: a session commits after its lease is revoked",
+        Mutant::Advisory(advisory::Mutation::CommitWithoutLease),
+    ),
+    (
+        "advisory: a try does not wait for a pending release",
+        Mutant::Advisory(advisory::Mutation::IgnorePendingRelease),
+    ),
+    (
+        "advisory: a commit does not wait for a pending revocation",
+        Mutant::Advisory(advisory::Mutation::IgnorePendingRevocation),
+    ),
+    (
+        "a lock table serves a request that arrives after its release",
+        Mutant::Locks(locks::Mutation::ServeReleased),
+    ),
+    (
+        "a lock counts as busy after its holder's COMMIT was acknowledged",
+        Mutant::Locks(locks::Mutation::IgnoreCommits),
+    ),
+    (
+        "a node does not verify that its waiters are still queued",
+        Mutant::Locks(locks::Mutation::TrustWakes),
+    ),
+    (
+        "an allocator trusts its watermark",
+        Mutant::Sequences(sequences::Mutation::ServeWithoutSnapshot),
+    ),
+    (
+        "an allocator ignores a pending reservation",
+        Mutant::Sequences(sequences::Mutation::IgnorePendingReservation),
     ),
 ];

@@ -6,6 +6,7 @@ use std::time::Duration;
 use adjudicator::Config;
 use membership::Role;
 use protocol::storage_shard::StorageShard;
+use runtime::fault_injection::Site;
 use serde::Deserialize;
 
 use crate::client::request::Omission;
@@ -312,6 +313,8 @@ pub struct Plan {
     /// Whether nodes relay messages. That hides partial partitions, which the protocol must survive
     /// too.
     pub relays: bool,
+    /// The one site that injects faults. Otherwise the seed chooses the sites.
+    pub only_site: Option<Site>,
     pub regions: Option<Regions>,
     pub rates: Rates,
     pub segment_bytes: u64,
@@ -501,6 +504,7 @@ impl Plan {
             scenario: None,
             has_own_ids: seed.is_multiple_of(2),
             relays: seed % 4 < 2,
+            only_site: None,
             regions: Regions::draw(seed, mix),
             rates,
             segment_bytes: random.pick(segment_kib) << 10,

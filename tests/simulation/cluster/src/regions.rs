@@ -44,6 +44,14 @@ impl Regions {
         Some(Regions { count, delays, bandwidths, silent_drops, splits, divides_rows })
     }
 
+    /// Regions at equal distances, in which every node keeps all rows.
+    pub fn equidistant(count: u64, delay: u64) -> Regions {
+        let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
+        let delays = pairs.filter(|(from, to)| from != to).map(|pair| (pair, delay)).collect();
+        let bandwidths = BTreeMap::new();
+        Regions { count, delays, bandwidths, silent_drops: 0, splits: 0, divides_rows: false }
+    }
+
     pub fn of(&self, node: u64) -> u64 {
         (node - 1) % self.count
     }

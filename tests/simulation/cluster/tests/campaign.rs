@@ -63,19 +63,6 @@ fn cluster_upholds_properties_under_every_fault_mix() {
 }
 
 #[test]
-fn simulator_detects_a_witness_node_that_blocks_log_trimming() {
-    let correct = CampaignOptions { plan: Some("witness".to_owned()), ..options(2) };
-    assert_passes(&correct);
-    let broken = CampaignOptions {
-        mutant: mutant("a witness does not store its journal positions"),
-        ..correct
-    };
-    let failed = campaign(&broken, |_| {}).failed;
-    let is_detected = failed.iter().any(|run| run.faults[0].starts_with("Trimming"));
-    assert!(is_detected, "{failed:#?}\nreplay: {}", broken.replay_command(0));
-}
-
-#[test]
 fn simulator_detects_a_repair_that_removes_a_voter_before_adding_one() {
     let correct = CampaignOptions { plan: Some("repair".to_owned()), ..options(1) };
     assert_passes(&correct);
@@ -139,8 +126,6 @@ fn simulator_detects_bugs_in_streams_and_gains() {
         "a gain applies writes beyond its cursor",
         "a gain discards writes below its cursor",
         "a page is read at the donor's watermark",
-        "the commits that arrive during a page are not replayed",
-        "a cursor is stored apart from its page",
         "a gained slot is read below its first complete timestamp",
         "a gained slot is reported before it is durable",
         "a former voter forgets its vote",
@@ -250,12 +235,9 @@ fn commits_outlast_their_transit_and_each_omitted_rule_is_detected() {
 
 /// Checks: D1, I2
 #[test]
-fn early_commits_across_regions_are_kept_and_a_wrong_quorum_is_detected() {
+fn early_commits_across_regions_are_kept() {
     let seeds = if is_long() { 100 } else { 4 };
     assert_passes(&CampaignOptions { plan: Some("regions".to_owned()), ..options(seeds) });
-    let mutant = mutant("a learner counts itself towards a quorum");
-    let failed = campaign(&CampaignOptions { mutant, threads: 1, ..options(40) }, |_| {}).failed;
-    assert!(!failed.is_empty(), "undetected mutant");
 }
 
 #[test]
@@ -272,14 +254,6 @@ fn simulated_standby_has_a_prefix_of_the_primarys_commits_or_reports_an_error() 
     {
         assert!(done.marks.contains_key(&format!("standbys: {what}")), "never: {what}");
     }
-}
-
-/// The injected bug makes the standby compare only journal positions when it resumes.
-#[test]
-fn simulator_detects_a_standby_that_follows_a_diverged_primary() {
-    let mutant = mutant("a standby continues wherever the journals reach its position");
-    let failed = campaign(&CampaignOptions { mutant, ..options(24) }, |_| {}).failed;
-    assert!(failed.iter().any(|run| run.faults[0].starts_with("History")), "{failed:#?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! The scenarios of the `commit` crate. One [`Script`] on one node interleaves several transactions,
-//! step by step, and the [checker](super::verdict) of the random workload judges them.
+//! The scenarios of the `commit` crate. One [`Script`] on one node interleaves several
+//! transactions, step by step, and the [checker](super::verdict) of the random workload judges
+//! them.
 
 pub mod index_ranges;
 pub mod outcomes;

@@ -6,7 +6,10 @@
 
 mod adjudication;
 mod commits;
+pub(crate) mod distant;
+mod gains;
 mod members;
+mod old_copies;
 mod rows;
 mod short_logs;
 mod steps;

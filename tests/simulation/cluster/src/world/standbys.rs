@@ -19,9 +19,16 @@ use topology::ClusterRole;
 
 use self::cluster::{Chain, read_chain};
 use self::directory::Saved;
+use super::scenarios::{A, B, Scenario, Step};
 use super::{Provision, RECOVERY, World};
 use crate::clock::{MILLI, SECOND};
 use crate::plan::Mutant;
+
+pub(super) const ROLLED_BACK_PRIMARY: Scenario =
+    Scenario::new("rolled-back-primary", rolled_back_primary).with(|plan| {
+        plan.set_nodes(2, 2);
+        plan.has_standbys = true;
+    });
 
 /// The simulated time between two checks of the rows of all clusters.
 const STEP: u64 = 100 * MILLI;
@@ -52,16 +59,49 @@ impl World {
             _ => None,
         };
         replication::simulated::enter(mutation);
-        let sites = self.machines.iter().map(|_| Site::default()).collect();
-        let mut run =
-            Run { world: self, sites, last_write: Arc::default(), has_rolled_back: false };
+        if self.plan.scenario.is_some() {
+            return self.run_scenario();
+        }
+        let mut run = Run::new(self);
         run.form();
         run.storm();
         run.settle();
     }
 }
 
+/// The primary goes back to a copy, and its journal passes the standby's position with other commits.
+fn rolled_back_primary(world: &mut World) -> Step {
+    let mut run = Run::new(world);
+    run.form();
+    run.write_times(3);
+    let copy = run.world.copy_directory(A);
+    run.write_times(3);
+    run.require("Liveness: a standby does not follow", |run| run.follows(B));
+    // The standby then has those commits also after its restart.
+    (0..20).for_each(|_| run.step());
+    run.world.kill(B);
+    run.world.roll_back(A, &copy);
+    run.has_rolled_back = true;
+    run.require("Liveness: a primary does not restart", |run| run.status(A).is_some());
+    run.write_times(60);
+    run.world.start(B);
+    run.settle();
+    Ok(())
+}
+
 impl Run<'_> {
+    fn new(world: &mut World) -> Run<'_> {
+        let sites = world.machines.iter().map(|_| Site::default()).collect();
+        Run { world, sites, last_write: Arc::default(), has_rolled_back: false }
+    }
+
+    fn write_times(&mut self, count: usize) {
+        for _ in 0..count {
+            self.write();
+            self.step();
+        }
+    }
+
     fn form(&mut self) {
         self.world.tick = self.world.plan.tick;
         let global_id = self.world.wipe(0, None);

@@ -110,5 +110,5 @@ fn model_checker_catches_a_journal_that_acknowledges_before_a_quorum() {
 
 #[test]
 fn model_checker_catches_a_journal_that_accepts_a_deposed_leader() {
-    assert_eq!(violated_by(Bug::DeposedLeaderAppends, "pair, stale leader"), Some(Property::F1));
+    assert_eq!(violated_by(Bug::DeposedLeaderAppends, "pair, stale leader"), Some(Property::I2));
 }

@@ -69,21 +69,6 @@ const BUGS: &[Bug] = &[
         Mutation::JumpQueue.inject();
     }),
     bug("advisory: grants do not conflict", "Advisory K5", || Mutation::SkipGrantKey.inject()),
-    bug("advisory: a session commits after its lease is revoked", "Advisory K5", || {
-        Mutation::CommitWithoutLease.inject();
-    }),
-    Bug {
-        plan: "advisory:distant",
-        ..bug("advisory: a try does not wait for a pending release", "Advisory K2", || {
-            Mutation::IgnorePendingRelease.inject();
-        })
-    },
-    Bug {
-        plan: "advisory:distant",
-        ..bug("advisory: a commit does not wait for a pending revocation", "Advisory K5", || {
-            Mutation::IgnorePendingRevocation.inject();
-        })
-    },
 ];
 
 const LEASE: Duration = Duration::from_secs(5);

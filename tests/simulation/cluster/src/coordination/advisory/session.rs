@@ -386,7 +386,7 @@ impl Session {
 }
 
 /// Commits as the query processor's `commit_for` does.
-fn submit(
+pub fn submit(
     host: &SimulatedHost,
     locks: &Arc<ClusterLocks>,
     process_id: i32,

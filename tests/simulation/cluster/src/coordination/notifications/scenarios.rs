@@ -1,5 +1,6 @@
-//! A scenario in which LISTEN follows a notification that storage has applied, but whose timestamp is
-//! still in the future. The next query does not see that commit, so the listener must hear of it.
+//! A scenario in which LISTEN follows a notification that storage has applied, but whose timestamp
+//! is still in the future. The next query does not see that commit, so the listener must hear of
+//! it.
 //!
 //! Checks: N1
 

@@ -62,14 +62,8 @@ const BUGS: &[Bug] = &[
     bug("ordered values come from an older block", "sequences:calm", UNORDERED, || {
         Mutation::ServeOlderBlock.inject();
     }),
-    bug("an allocator trusts its watermark", "sequences:network", UNORDERED, || {
-        Mutation::ServeWithoutSnapshot.inject();
-    }),
     bug("fetched sequence values outlive a lock", "sequences:calm", UNORDERED, || {
         Mutation::KeepValuesAcrossLock.inject();
-    }),
-    bug("an allocator ignores a pending reservation", "sequences:distant", UNORDERED, || {
-        Mutation::IgnorePendingReservation.inject();
     }),
 ];
 

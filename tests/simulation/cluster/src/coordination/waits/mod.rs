@@ -8,6 +8,7 @@
 
 mod history;
 mod link;
+pub(crate) mod scenarios;
 mod session;
 mod verdict;
 
@@ -42,22 +43,10 @@ const MARKS: &[&str] = &[
 
 const BUGS: &[Bug] = &[
     Bug {
-        description: "a lock table serves a request that arrives after its release",
-        plan: "waits:calm",
-        fault: "Released lock",
-        inject: || locks::Mutation::ServeReleased.inject(),
-    },
-    Bug {
         description: "a cancelled lock request stays in its queue",
         plan: "waits:calm",
         fault: "Released lock",
         inject: || Mutation::KeepCancelled.inject(),
-    },
-    Bug {
-        description: "a lock counts as busy after its holder's COMMIT was acknowledged",
-        plan: "waits:distant",
-        fault: "Released lock",
-        inject: || locks::Mutation::IgnoreCommits.inject(),
     },
     Bug {
         description: "a released lock goes to the newest waiter",
@@ -70,12 +59,6 @@ const BUGS: &[Bug] = &[
         plan: "waits:calm",
         fault: "Late grant",
         inject: || locks::Mutation::ForgetWake.inject(),
-    },
-    Bug {
-        description: "a node does not verify that its waiters are still queued",
-        plan: "waits:network",
-        fault: "Liveness: the workload `waits`",
-        inject: || locks::Mutation::TrustWakes.inject(),
     },
     Bug {
         description: "nobody searches for deadlocks",

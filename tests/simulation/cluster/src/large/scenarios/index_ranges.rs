@@ -1,5 +1,5 @@
-//! Scenarios in which a transaction has read a range of a non-unique index, and another adds an entry
-//! to that range. Such an entry has no conflict class.
+//! Scenarios in which a transaction has read a range of a non-unique index, and another adds an
+//! entry to that range. Such an entry has no conflict class.
 //!
 //! Checks: I3
 

@@ -1,5 +1,5 @@
-//! Scenarios in which a transaction does not know its own state: the outcome of its commit, or whether
-//! the rows that it has committed ahead still exist.
+//! Scenarios in which a transaction does not know its own state: the outcome of its commit, or
+//! whether the rows that it has committed ahead still exist.
 //!
 //! Checks: A1, D2
 

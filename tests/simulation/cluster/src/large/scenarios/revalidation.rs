@@ -1,5 +1,5 @@
-//! A scenario in which transactions outlast the adjudicators' history, so that only revalidation can
-//! find their conflicts.
+//! A scenario in which transactions outlast the adjudicators' history, so that only revalidation
+//! can find their conflicts.
 //!
 //! Checks: I1
 

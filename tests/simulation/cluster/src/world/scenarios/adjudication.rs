@@ -83,8 +83,8 @@ fn late_duplicate(world: &mut World) -> Step {
     ensure(is_true, &format!("a commit is reported as {answer:?}"))
 }
 
-/// The leader fails before its reply to B. B finds the outcome in storage, and still owes the commit
-/// wait.
+/// The leader fails before its reply to B. B finds the outcome in storage, and still owes the
+/// commit wait.
 fn commit_in_doubt(world: &mut World) -> Step {
     world.make_leader(A, JOURNAL)?;
     let request = new_request(world, B)?;
@@ -114,8 +114,8 @@ fn ceiling_with_room(node: &Node) -> Option<Timestamp> {
     ceilings.into_iter().max().filter(|_| ceilings.iter().all(|ceiling| *ceiling > needed))
 }
 
-/// A commit of two shards finds room for its votes. An earlier request in the deciding shard's inbox
-/// then raises that shard's timestamps above the other's ceiling.
+/// A commit of two shards finds room for its votes. An earlier request in the deciding shard's
+/// inbox then raises that shard's timestamps above the other's ceiling.
 fn lost_room(world: &mut World) -> Step {
     [JournalId(0), JournalId(1)].into_iter().try_for_each(|id| world.make_leader(A, id))?;
     let outcome = world.block(A, |node| {

@@ -87,9 +87,7 @@ fn lost_commits(world: &mut World) -> Step {
 /// Like [`lost_commits`], but the copy is from before the election after the third node's failure. The two
 /// sides then have different entries with the same ids.
 fn reused_term(world: &mut World) -> Step {
-    if !reuse_term(world)? {
-        return Ok(());
-    }
+    reuse_term(world)?;
     start_all_but_second(world)?;
     world.start_to_exit(1);
     expect_lasting_alert(world)
@@ -97,9 +95,7 @@ fn reused_term(world: &mut World) -> Step {
 
 /// Like [`reused_term`], but the second node starts first, and waits for all voters.
 fn waiting_holder(world: &mut World) -> Step {
-    if !reuse_term(world)? {
-        return Ok(());
-    }
+    reuse_term(world)?;
     world.machines[1].directory.lock().waits_for_voters = true;
     world.start_to_exit(1);
     world.pass(3 * SECOND)?;
@@ -107,26 +103,31 @@ fn waiting_holder(world: &mut World) -> Step {
     expect_lasting_alert(world)
 }
 
-/// Elects two leaders for one term, and stops all nodes. `false` if an election has needed several terms.
-fn reuse_term(world: &mut World) -> Step<bool> {
+/// Elects two leaders for one term, and stops all nodes.
+fn reuse_term(world: &mut World) -> Step {
     world.make_leader(2, JOURNAL)?;
     commit(world, 3)?;
     let copy = Directory::of(&world.machines[0]);
     world.kill(2);
     commit(world, 4)?;
+    // The later election then cannot pass this term, even if it needs several.
+    [0, 1, 0, 1, 0].into_iter().try_for_each(|index| world.make_leader(index, JOURNAL))?;
+    (0..20).try_for_each(|round| commit(world, 3 + round % 2))?;
     world.pass(SECOND)?;
     let term = |world: &World| world.node(0).map(|it| it.member.journals().local_term(JOURNAL));
     let forgotten = term(world)?;
     (0..2).for_each(|index| world.kill(index));
     copy.put_back(&world.machines[0]);
     start_all_but_second(world)?;
-    if term(world)? != forgotten {
-        return Ok(false);
+    while term(world)? < forgotten {
+        let follower = if world.node(0)?.leads(JOURNAL) { 2 } else { 0 };
+        world.make_leader(follower, JOURNAL)?;
     }
+    ensure(term(world)? == forgotten, "the elections have passed the forgotten term")?;
     // The second node's log is then the shorter one, and its term is over.
-    (0..20).try_for_each(|round| commit(world, 3 + round % 2))?;
+    (0..50).try_for_each(|round| commit(world, 3 + round % 2))?;
     [0, 2].into_iter().for_each(|index| world.kill(index));
-    Ok(true)
+    Ok(())
 }
 
 /// The second node has been started, and has commits that the two others have lost.

@@ -1,7 +1,7 @@
-//! Scenarios in which a member acts on what it knew some time ago, or needs what others have finished
-//! with.
+//! Scenarios in which a member acts on what it knew some time ago, or needs what others have
+//! finished with.
 
-use membership::NodeState;
+use membership::{NodeState, Role};
 use protocol::key::{NODE_TABLE, PRIMARY_INDEX, prefix};
 use protocol::{JournalId, ServiceId};
 
@@ -23,6 +23,8 @@ pub const OUTDATED_LEADER: Scenario =
         plan.shards = 2;
     });
 pub const READER_ON_FOLLOWER: Scenario = Scenario::new("reader-on-follower", reader_on_follower);
+pub const IDLE_WITNESS: Scenario =
+    Scenario::new("idle-witness", idle_witness).with(|plan| plan.roles[C].0 = Role::Witness);
 
 const JOURNAL: JournalId = JournalId(0);
 
@@ -84,4 +86,9 @@ fn reader_on_follower(world: &mut World) -> Step {
     ensure(is_kept, "the leader trims what a reader on another voter needs")?;
     world.machines[B].inspect(|node| node.member.journals().retain_after(None));
     Ok(())
+}
+
+/// The last commits have no row that a witness stores. Every log must still be trimmed past them.
+fn idle_witness(world: &mut World) -> Step {
+    world.insert_rows(A, 10)
 }

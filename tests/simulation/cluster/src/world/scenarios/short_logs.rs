@@ -1,5 +1,5 @@
-//! Scenarios in which a voter has lost the end of its log. It must help to elect no leader that lacks
-//! a commit, and must not wait for an entry that nobody has.
+//! Scenarios in which a voter has lost the end of its log. It must help to elect no leader that
+//! lacks a commit, and must not wait for an entry that nobody has.
 //!
 //! Checks: D1
 
@@ -20,7 +20,7 @@ pub const TORN_WRITE: Scenario = Scenario::new("torn-write", torn_write).with(da
 
 pub(super) const JOURNAL: JournalId = JournalId(0);
 /// Several elections fit into this time.
-const ELECTIONS: u64 = 8 * SECOND;
+pub(super) const ELECTIONS: u64 = 8 * SECOND;
 
 /// Only a start begins a new segment, and a cut link stays cut.
 pub(super) fn damaged(plan: &mut Plan) {

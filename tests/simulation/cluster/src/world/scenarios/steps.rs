@@ -45,7 +45,7 @@ impl Node {
     }
 
     /// Tries until it has committed a new row on each of `shards`. It must run in a fiber.
-    pub(super) fn insert(&self, shards: &[u32]) {
+    pub(crate) fn insert(&self, shards: &[u32]) {
         loop {
             if let Ok(snapshot) = block_on(self.committer.fresh_snapshot(Timestamp::ZERO))
                 && block_on(self.committer.commit_visibly(self.insertion(snapshot, shards))).is_ok()
@@ -150,7 +150,7 @@ impl World {
 
     /// Makes a running node refuse the requests to a service, until it restarts or gets the service
     /// back.
-    pub(super) fn withhold(&self, index: usize, id: ServiceId) -> Step<Arc<dyn Service>> {
+    pub(crate) fn withhold(&self, index: usize, id: ServiceId) -> Step<Arc<dyn Service>> {
         let services = &self.node(index)?.services;
         let service = services.get(id.number()).ok_or_else(|| format!("no service {id:?}"))?;
         services.remove(id);

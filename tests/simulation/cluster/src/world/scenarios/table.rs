@@ -1,19 +1,26 @@
 //! Lists the scenarios, and the mutants that each must detect.
 
-use ::coordination::advisory::Mutation::AbortWholeCycle;
+use ::coordination::advisory::Mutation as Advisory;
 use ::coordination::collection::Mutation::IgnoreNestedSnapshot;
 use ::coordination::notifications::Mutation::ListenFromWatermark;
-use ::coordination::sequences::Mutation::IgnorePendingEpoch;
+use ::coordination::sequences::Mutation as Sequence;
 use adjudicator::Mutation as Shard;
 use commit::Mutation as Rule;
 use journal::Mutation as Log;
+use locks::Mutation as Lock;
 use membership::member::hooks::Mutation as Member;
+use replication::simulated::Mutation::OnlyPositions;
+use storage::moves::Mutation as Move;
 
-use super::{Scenario, adjudication, commits, members, rows, short_logs, wal_repair, workload};
+use super::{
+    Scenario, adjudication, commits, distant, gains, members, old_copies, rows, short_logs,
+    wal_repair, workload,
+};
 use crate::Mutant::{self, Adjudicator, Commit, Journal, Membership, Request};
 use crate::client::request::Omission;
-use crate::coordination::{advisory, collection, notifications, sequences};
+use crate::coordination::{advisory, collection, notifications, sequences, waits};
 use crate::large::scenarios::{index_ranges, outcomes, revalidation, staged};
+use crate::world::standbys;
 
 /// Each mutant, with its scenario and the start of the fault that a run must report.
 #[rustfmt::skip]
@@ -36,6 +43,16 @@ pub const CASES: &[(Mutant, &Scenario, &str)] = &[
     (Journal(Log::TrustEntryIds), &commits::REUSED_TERM, "Scenario: the holder of lost commits"),
     (Membership(Member::IgnoreUnknownMembers), &commits::FIRST_COPY, "Scenario: an old copy runs as a second"),
     (Membership(Member::IgnoreOutdatedMark), &commits::FIRST_COPY, "Scenario: an old copy starts again"),
+
+    (Journal(Log::IgnorePeerEntries), &old_copies::TOLD_COPY, "Scenario: a leader lacks"),
+    (Journal(Log::ForgetPeerEntries), &old_copies::TOLD_COPY, "Scenario: a leader lacks"),
+    (Journal(Log::AllowAnyReversion), &old_copies::UNCHECKED_COPY, "Scenario: an old copy is given"),
+    (Membership(Member::IgnoreLogReports), &old_copies::UNCHECKED_COPY, "Scenario: a running old copy"),
+    (Journal(Log::CountLearner), &distant::LEADER_AND_LEARNER, "Scenario: a learner commits"),
+    (Mutant::Moves(Move::SkipsReplay), &gains::COMMITS_DURING_PAGES, "Replicas"),
+    (Mutant::Moves(Move::StoresCursorApart), &gains::CRASHES_BETWEEN_PAGES, "Replicas"),
+    (Membership(Member::WitnessSkipsPositions), &members::IDLE_WITNESS, "Trimming"),
+    (Mutant::Replication(OnlyPositions), &standbys::ROLLED_BACK_PRIMARY, "History"),
 
     (Journal(Log::VoteWithShortLog), &short_logs::LOST_ENTRIES, "Scenario: a leader lacks lost entries"),
     (Journal(Log::CampaignWithShortLog), &short_logs::LOST_ENTRIES, "Scenario: a leader lacks lost entries"),
@@ -91,10 +108,18 @@ pub const CASES: &[(Mutant, &Scenario, &str)] = &[
     (Commit(Rule::NoProbe), &outcomes::RECLAIMED_ROWS, "Rows"),
 
     (Adjudicator(Shard::TrustEarlierRoom), &adjudication::LOST_ROOM, "Scenario: a commit that has lost its room"),
-    (Mutant::Advisory(AbortWholeCycle), &advisory::scenarios::SHARED_DEADLOCK, "Scenario: a deadlock has two"),
+    (Mutant::Advisory(Advisory::AbortWholeCycle), &advisory::scenarios::SHARED_DEADLOCK, "Scenario: a deadlock has two"),
+    (Mutant::Advisory(Advisory::CommitWithoutLease), &advisory::scenarios::PENDING_REVOCATION, "Scenario: a session commits"),
+    (Mutant::Advisory(Advisory::IgnorePendingRevocation), &advisory::scenarios::PENDING_REVOCATION, "Scenario: a session commits"),
+    (Mutant::Advisory(Advisory::IgnorePendingRelease), &advisory::scenarios::PENDING_RELEASE, "Scenario: a released lock is not free"),
+    (Mutant::Locks(Lock::TrustWakes), &waits::scenarios::LOST_WAKE, "Scenario: a waiter whose wake"),
+    (Mutant::Locks(Lock::ServeReleased), &waits::scenarios::OVERTAKEN_REQUEST, "Scenario: a request is served"),
+    (Mutant::Locks(Lock::IgnoreCommits), &waits::scenarios::RELEASE_WITH_COMMIT, "Scenario: a lock is busy"),
     (Mutant::Collection(IgnoreNestedSnapshot), &collection::scenarios::MISSED_HOLDER, "Scenario: a trigger's read"),
     (Mutant::Notifications(ListenFromWatermark), &notifications::scenarios::FUTURE_NOTIFICATION, "Notification lost"),
-    (Mutant::Sequences(IgnorePendingEpoch), &sequences::scenarios::PENDING_SETVAL, "Scenario: a value is from before"),
+    (Mutant::Sequences(Sequence::IgnorePendingEpoch), &sequences::scenarios::PENDING_SETVAL, "Scenario: a value is from before"),
+    (Mutant::Sequences(Sequence::ServeWithoutSnapshot), &sequences::scenarios::PENDING_RESERVATION, "Scenario: ordered values"),
+    (Mutant::Sequences(Sequence::IgnorePendingReservation), &sequences::scenarios::PENDING_RESERVATION, "Scenario: ordered values"),
 
     (Adjudicator(Shard::SkipWriteCheck), &workload::CONTENTION, "Commits"),
     (Request(Omission::Checks), &workload::CONTENTION, "Commits"),
@@ -109,7 +134,7 @@ pub const CASES: &[(Mutant, &Scenario, &str)] = &[
     (Mutant::MergeByArrival, &workload::SLOW_JOURNAL, "Process"),
     (Mutant::RetryUnknown, &workload::LOST_REPLIES, "Durability"),
     (Mutant::SkipAfterRestart, &workload::RESTARTS, "Reads"),
-    (Mutant::ApplyAgain, &workload::RESTARTS, "Replicas"),
+    (Mutant::ApplyAgain, &workload::RESTARTS, "Reads"),
 ];
 
 /// The scenarios without a mutant. Each guards against a bug of the product or of the simulator.

@@ -1,0 +1,67 @@
+//! Steps and a scenario for nodes in several regions, where a follower may commit before its leader
+//! knows of the commit.
+//!
+//! Checks: D1
+
+use protocol::JournalId;
+
+use super::{A, B, C, Scenario, Step, ensure};
+use crate::clock::{MILLI, SECOND};
+use crate::net::Link;
+use crate::plan::Plan;
+use crate::regions::Regions;
+use crate::world::World;
+
+pub const LEADER_AND_LEARNER: Scenario = Scenario::new("leader-and-learner", leader_and_learner)
+    .with(|plan| {
+        plan.set_nodes(4, 4);
+        apart(plan);
+    });
+
+const JOURNAL: JournalId = JournalId(0);
+
+/// Gives each node a region of its own.
+pub(crate) fn apart(plan: &mut Plan) {
+    plan.regions = Some(Regions::equidistant(plan.node_count, 40 * MILLI));
+    plan.clock_bound = MILLI;
+    plan.config.stride_nanos = SECOND;
+    plan.config.minimum_room_nanos = SECOND / 4;
+    plan.relays = false;
+}
+
+/// From now on A leads, and hears of each commit long after B has acknowledged it.
+pub(crate) fn let_b_commit_first(world: &mut World) -> Step {
+    world.make_leader(A, JOURNAL)?;
+    world.machines[A].inspect(|node| node.member.permit_short_lead());
+    for follower in [B, C] {
+        world.set_link(follower, A, Link { extra_delay: 100 * MILLI, ..Link::default() });
+    }
+    // Commits from another region shorten the leader's timestamp lead.
+    world.insert_rows(B, 10)
+}
+
+/// The leader is cut off with a learner that reads. The two are no quorum.
+fn leader_and_learner(world: &mut World) -> Step {
+    let status = world.node(A)?.member.journals().status(JOURNAL).map_err(|it| it.to_string())?;
+    let is_voter = |index: &usize| {
+        let id = u64::from(world.machines[*index].id());
+        status.members.iter().any(|member| member.node == id && member.is_voter)
+    };
+    let (voters, others): (Vec<usize>, Vec<usize>) = (0..4).partition(is_voter);
+    let (&[leader, one, other], &[learner]) = (&voters[..], &others[..]) else {
+        return Err(format!("the voters are {voters:?}"));
+    };
+    world.make_leader(leader, JOURNAL)?;
+    world.insert_rows(learner, 10)?;
+    world.pass(300 * MILLI)?;
+    world.disconnect(leader, &[one, other]);
+    world.disconnect(learner, &[one, other]);
+    let request =
+        world.machines[leader].inspect(|node| node.insertion(node.rows.watermark(), &[0]));
+    let request = request.ok_or("the leader is down")?;
+    let id = request.id;
+    world.machines[leader].spawn(|node| async move { node.member.commits().commit(request).await });
+    world.pass(SECOND)?;
+    let is_delivered = world.delivered.transactions().iter().any(|one| one.id == id);
+    ensure(!is_delivered, "a learner commits without a quorum")
+}
