@@ -168,8 +168,8 @@ impl Objects {
         }
     }
 
-    /// Rewrites the header or its copy if one is damaged or missing and the other is intact. The
-    /// copy is checked only if `keeps_copy` is set. Returns the damage that was repaired, if any.
+    /// Rewrites the header or its copy if one is damaged or missing and the other is intact.
+    /// Returns the damage that was repaired, if any.
     pub fn repair_header(&self) -> Result<Option<Error>> {
         let mut repaired = None;
         for name in [HEADER, HEADER_COPY] {

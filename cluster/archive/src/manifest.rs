@@ -33,6 +33,7 @@ pub use self::edit::{Edit, Update};
 pub use self::log::ManifestLog;
 pub(crate) use self::replay::separate_damage;
 use self::salvage::Damage;
+use crate::envelope::{FIRST_FORMAT, FORMAT_WITH_HEADS};
 use crate::error::{Error, Result};
 use crate::layer::{Layer, LayerId};
 use crate::stream::StreamPosition;
@@ -144,6 +145,18 @@ impl Manifest {
     pub(crate) fn is_end_damaged(&self) -> bool {
         self.damaged_until.is_some()
             && self.damaged_until >= self.snapshots().next_back().map(|snapshot| snapshot.to)
+    }
+
+    /// Whether the archive stores redundant copies of manifest edits and pins. If not, it has the first
+    /// format. A restore or a clone keeps that format, because the archive's cluster may still run.
+    fn keeps_copies(&self) -> bool {
+        const FIRST_VERSION_WITH_COPIES: u32 = 3;
+        self.shape.version.0 >= FIRST_VERSION_WITH_COPIES
+    }
+
+    /// The archive format version in which this manifest and its edits are written.
+    fn frame_format(&self) -> u8 {
+        if self.keeps_copies() { FORMAT_WITH_HEADS } else { FIRST_FORMAT }
     }
 
     pub(crate) fn has_expired_data(&self) -> bool {

@@ -17,7 +17,7 @@ use super::replay::{
     CHECKPOINTS, EDITS, Replayed, name, number_of, numbers, read_edit, replay, separate_damage,
 };
 use super::{Edit, Manifest};
-use crate::envelope::{FORMAT_WITH_HEADS, Objects};
+use crate::envelope::Objects;
 use crate::error::{Error, Result};
 use crate::layer::Layer;
 use crate::store::{Store, map_concurrently};
@@ -141,11 +141,11 @@ impl ManifestLog {
         }
     }
 
-    fn create_edit(&self, number: u64, edit: &Edit) -> Result<bool> {
-        let name = name(EDITS, number);
-        match &self.last_edit {
-            Some(previous) => self.objects.create(&name, FORMAT_WITH_HEADS, &(edit, previous)),
-            None => self.objects.create(&name, FORMAT_WITH_HEADS, edit),
+    fn create_edit(&self, number: u64, edit: &Edit, after: &Manifest) -> Result<bool> {
+        let (name, format) = (name(EDITS, number), after.frame_format());
+        match self.last_edit.as_ref().filter(|_| after.keeps_copies()) {
+            Some(previous) => self.objects.create(&name, format, &(edit, previous)),
+            None => self.objects.create(&name, format, edit),
         }
     }
 
@@ -175,7 +175,7 @@ impl ManifestLog {
             }
             match next.apply(edit) {
                 Err(error) if attempt > 0 => return Err(error),
-                Ok(freed) if self.create_edit(number, edit)? => {
+                Ok(freed) if self.create_edit(number, edit, &next)? => {
                     if !self.confirm(Arc::new(next), number, Some(edit.clone()))? {
                         continue;
                     }
@@ -198,7 +198,7 @@ impl ManifestLog {
     /// Writes an empty manifest edit. Each edit contains a copy of the previous one, so this stores
     /// a second copy of the last edit.
     pub fn repeat_last_edit(&mut self) -> Result<()> {
-        self.commit(&empty_edit()).map(drop)
+        if self.manifest.keeps_copies() { self.commit(&empty_edit()).map(drop) } else { Ok(()) }
     }
 
     /// Rewrites the stored manifest from the copy in memory. Writes two new checkpoints, because
@@ -215,8 +215,8 @@ impl ManifestLog {
     }
 
     fn checkpoint(&mut self) -> Result<()> {
-        let object = name(CHECKPOINTS, self.end.number);
-        if !self.objects.create(&object, FORMAT_WITH_HEADS, &self.manifest)? {
+        let format = self.manifest.frame_format();
+        if !self.objects.create(&name(CHECKPOINTS, self.end.number), format, &self.manifest)? {
             return Ok(());
         }
         if self.manifest.damage.is_some() {

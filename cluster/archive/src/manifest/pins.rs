@@ -23,7 +23,7 @@ fn object_name(name: &str, pin: &Pin) -> String {
 }
 
 fn lasting(manifest: &Manifest) -> impl Iterator<Item = (&String, &Pin)> {
-    manifest.pins.iter().filter(|(_, pin)| pin.kind != PinKind::Restore)
+    manifest.pins.iter().filter(|(_, pin)| pin.kind != PinKind::Restore && manifest.keeps_copies())
 }
 
 /// Lists the names of the objects that store pins, oldest pin first.
@@ -37,7 +37,8 @@ pub fn list(objects: &Objects) -> Result<Vec<String>> {
 }
 
 /// Writes a pin to its own object in the store, as a redundant copy of the manifest's entry. Writes
-/// nothing and returns `false` if the pin is unknown or belongs to a running restore.
+/// nothing and returns `false` if the pin is unknown or belongs to a running restore, or if the
+/// archive keeps no copies.
 pub fn write(objects: &Objects, manifest: &Manifest, name: &str, end: LogEnd) -> Result<bool> {
     let Some((_, pin)) = lasting(manifest).find(|(other, _)| *other == name) else {
         return Ok(false);

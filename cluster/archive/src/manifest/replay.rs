@@ -155,6 +155,7 @@ pub(super) fn replay(objects: &Objects, checkpoints: &[u64]) -> Result<Replayed>
     // above the last listed edit, an edit was either lost or created after the listing. List the
     // edits again to tell which.
     let has_lost_a_pin = next > number
+        && manifest.keeps_copies()
         && pins::last_edit_of_unknown(objects, &manifest)? > number
         && numbers(store, EDITS)?.pop() <= Some(number);
     if has_lost_a_pin {
