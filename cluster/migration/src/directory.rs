@@ -18,10 +18,12 @@ use crate::guard;
 
 /// Does nothing unless the directory is older. Call it after the check for a copy, which must not
 /// ask the original's peers. `security` is called only if there are peers; `reach` is `--reach`.
+/// `never_finalizes` is true for `--finalize-after never`.
 pub async fn raise(
     directory: &mut DataDirectory,
     listener: &TcpListener,
     reach: &[(String, String)],
+    never_finalizes: bool,
     security: impl FnOnce() -> Result<Security, Exit>,
 ) -> Result<(), Exit> {
     let Identity { cluster_id, node_id, cluster_version: from, hold_version, .. } =
@@ -36,6 +38,14 @@ pub async fn raise(
             "{path} is held at cluster version {from}. This binary needs version {to}, which ends \
              the rollback to your earlier release. To go on, run quorate cluster finalize \
              --data-dir {path}, and start this node again"
+        );
+        return Err(Exit::new(Code::DataDirectory, message));
+    }
+    if never_finalizes {
+        let message = format!(
+            "{} is at cluster version {from}. This binary needs version {to}, which ends the \
+             rollback to your earlier release. To go on, start once without --finalize-after never",
+            directory.path.display()
         );
         return Err(Exit::new(Code::DataDirectory, message));
     }

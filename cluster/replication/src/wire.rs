@@ -101,7 +101,7 @@ pub fn check_not_older(role: &str, active: ClusterVersion) -> Result<()> {
         return Ok(());
     }
     Err(Error::Refused(format!(
-        "incompatible version: the {role} is at cluster version {active}, but at least {} is needed; upgrade the {role}",
+        "incompatible version: the {role} is at cluster version {active}, but at least {} is needed; upgrade the {role}, or run quorate cluster finalize there",
         ClusterVersion::OLDEST
     )))
 }

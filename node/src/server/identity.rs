@@ -140,7 +140,15 @@ pub async fn open_directory(
     copies::examine(&mut directory, &request.node_addr)?;
     let node = directory.identity.node_id;
     let credentials = || renewed_security(options, node);
-    migration::directory::raise(&mut directory, listener, &options.reach, credentials).await?;
+    let never_finalizes = options.finalize_after == Some(std::time::Duration::MAX);
+    migration::directory::raise(
+        &mut directory,
+        listener,
+        &options.reach,
+        never_finalizes,
+        credentials,
+    )
+    .await?;
     if directory.provenance == Provenance::Copy {
         tracing::warn!(%original, "{}", replication::COPY_ADVICE);
     }

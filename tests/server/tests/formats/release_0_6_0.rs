@@ -138,7 +138,7 @@ async fn former_primary_of_0_6_0_follows_the_new_one_and_keeps_its_export_of_los
 
 #[tokio::test]
 async fn upgrade_that_release_0_6_0_has_held_goes_on_only_after_the_hold_is_ended() {
-    let deployment = Deployment::unpack("0.6.0-held", &[]).with(&["--finalize-after", "never"]);
+    let deployment = Deployment::unpack("0.6.0-held", &[]).with(&["--finalize-after", "24h"]);
     let mut nodes = deployment.place(FIVE);
     assert_refused_unchanged(&mut nodes[0], "run quorate cluster finalize --data-dir");
     deployment.run(&nodes[0], &["cluster", "finalize"]);

@@ -98,6 +98,14 @@ fn node_that_had_only_prepared_the_oldest_version_activates_it() {
     prepared["cluster_version"] = (OLDEST_VERSION - 1).into();
     std::fs::write(node.data_directory().join("quorate.json"), prepared.to_string())
         .expect("writable");
+    node.spawn();
+    assert_eq!(node.wait_exit().code(), Some(6), "{}", node.log());
+    assert_eq!(marker(&node)["cluster_version"], OLDEST_VERSION - 1);
+    for delay in ["24h", "never"] {
+        node.options_mut().more = vec![format!("--finalize-after={delay}")];
+        node.restart();
+        node.kill();
+    }
     node.restart();
     wait_for(&node, OLDEST_VERSION, "held on node 1");
     assert_eq!(marker(&node)["format"], OLDEST_FORMAT);
