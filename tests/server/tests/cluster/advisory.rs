@@ -96,7 +96,7 @@ async fn advisory_lock_blocks_sessions_on_nodes_that_join_later() {
 #[tokio::test(flavor = "multi_thread")]
 async fn advisory_locks_and_their_waiters_outlast_the_finalization_of_an_upgrade() {
     // A stall of the machine must not cause an election, end a lease, or finalize the upgrade.
-    let arguments = ["--lease=1min", "--min-election-timeout=10s", "--finalize-after=never"];
+    let arguments = ["--lease=1min", "--min-election-timeout=10s", "--finalize-after=24h"];
     let deployment = Deployment::unpack("0.2.0-cluster", &[]).with(&arguments);
     let nodes = deployment.open(["one", "two", "three"]);
     let (holder, waiter) = (connect(&nodes[0]).await, connect(&nodes[1]).await);
