@@ -99,7 +99,7 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let planned = global::run(&new, &["failover", "--dry-run"]).1;
     let report = global::failover(&new);
     let skipped = &report["skipped_ids"];
-    assert!(skipped["sequences"] == 22 && skipped["limited"].as_u64() >= Some(20), "{report}");
+    assert!(skipped["sequences"] == 35 && skipped["limited"].as_u64() >= Some(29), "{report}");
     assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
     assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
     let issued = use_ids(&new, 1).await;
