@@ -55,8 +55,8 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// Whether the statement only grants privileges on a member of an extension, or MAINTAIN. The
-    /// target's built-in extensions have other members.
+    /// Whether the statement only grants privileges on a member of an extension. The target's
+    /// built-in extensions have other members.
     pub fn is_dispensable(&self, statement: &Statement) -> bool {
         let Statement { object, sql } = statement;
         let name = match (object.split_once('('), object.rsplit_once(") in ")) {
@@ -64,7 +64,6 @@ impl Schema {
             _ => object.clone(),
         };
         sql.starts_with("GRANT ") && self.member_privileges.contains(&name)
-            || object.contains("acl ") && sql.contains("GRANT MAINTAIN ON TABLE")
     }
 }
 
@@ -107,21 +106,17 @@ pub async fn read(import: &Import<'_>) -> Result<Schema, Error> {
     Ok(Schema { before_rows, after_rows, member_privileges })
 }
 
-/// Moves MAINTAIN from a GRANT to a statement of its own, which a cluster may refuse. From PostgreSQL
-/// 17 on, ALL includes it, but it does not on the target.
-fn with_maintain_apart(object: &str, sql: String, all_maintains: bool) -> Vec<String> {
+/// Follows a GRANT ALL with one of MAINTAIN, which ALL includes from PostgreSQL 17 on, but not on the
+/// target.
+fn with_maintain(object: &str, sql: String, all_maintains: bool) -> Vec<String> {
+    const ALL: &str = "GRANT ALL ON TABLE";
     let is_acl = object.starts_with("acl ") || object.starts_with("default acl ");
-    let (Some(start), Some(end)) = (sql.find("GRANT "), sql.find(" ON TABLE")) else {
+    let grants_all = sql.find("GRANT ").is_some_and(|start| sql[start..].starts_with(ALL));
+    if !(is_acl && all_maintains && grants_all) {
         return vec![sql];
-    };
-    let start = start + "GRANT ".len();
-    let Some(list) = sql.get(start..end).filter(|_| is_acl) else { return vec![sql] };
-    let others: Vec<&str> = list.split(',').filter(|privilege| *privilege != "MAINTAIN").collect();
-    let others = others.join(",");
-    let maintains = others != list || all_maintains && list == "ALL";
-    let lists = [others.as_str(), if maintains { "MAINTAIN" } else { "" }];
-    let lists = lists.into_iter().filter(|list| !list.is_empty());
-    lists.map(|list| format!("{}{list}{}", &sql[..start], &sql[end..])).collect()
+    }
+    let maintain = sql.replacen(ALL, "GRANT MAINTAIN ON TABLE", 1);
+    vec![sql, maintain]
 }
 
 /// The [`Statement::object`] of an entry of the dump. pg_dump writes line breaks in names as spaces.
@@ -193,7 +188,7 @@ fn split(dump: &str, all_maintains: bool) -> Result<Vec<Statement>, Error> {
             return Err(Error::Failed(format!("the definition of {object} is too long")));
         }
         let complete = std::iter::from_fn(|| splitter.next_statement());
-        for sql in complete.flat_map(|one| with_maintain_apart(&object, one.text, all_maintains)) {
+        for sql in complete.flat_map(|one| with_maintain(&object, one.text, all_maintains)) {
             // A GRANT by another role than the owner stays together with the changes of the role.
             if is_other_role && let Some(last) = statements.last_mut() {
                 is_other_role = sql != "RESET SESSION AUTHORIZATION";
@@ -259,13 +254,11 @@ mod tests {
     }
 
     #[test]
-    fn maintain_is_granted_by_a_statement_of_its_own() {
+    fn maintain_is_granted_where_the_source_includes_it_in_all() {
         let header = "-- Name: TABLE t; Type: ACL; Schema: public; Owner: ann";
-        for list in ["SELECT,MAINTAIN,UPDATE", "MAINTAIN,SELECT,UPDATE"] {
-            let found = pairs(&format!("{header}\nGRANT {list} ON TABLE \"a,MAINTAIN\" TO bo;\n"));
-            assert_eq!(found[0].1, "GRANT SELECT,UPDATE ON TABLE \"a,MAINTAIN\" TO bo");
-            assert_eq!(found[1].1, "GRANT MAINTAIN ON TABLE \"a,MAINTAIN\" TO bo");
-        }
+        let listed = "GRANT SELECT,MAINTAIN ON TABLE \"GRANT ALL ON TABLE\" TO bo";
+        let found = split(&format!("{header}\n{listed};\n"), true).unwrap();
+        assert_eq!(Vec::from_iter(found.iter().map(|one| one.sql.as_str())), [listed]);
         let all = format!("{header}\nGRANT ALL ON TABLE t TO bo;\n");
         assert_eq!(split(&all, false).unwrap().len(), 1);
         assert_eq!(split(&all, true).unwrap()[1].sql, "GRANT MAINTAIN ON TABLE t TO bo");
