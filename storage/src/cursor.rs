@@ -261,8 +261,10 @@ impl ScanCursor for Cursor {
         let mut bounds = vec![self.rest.start.clone()];
         bounds.extend(split_keys);
         bounds.push(self.rest.end.clone());
-        let mut scans: Vec<Box<dyn ScanCursor>> =
-            bounds.windows(2).map(|pair| self.part(pair[0].clone(), pair[1].clone())).collect();
+        let mut scans: Vec<Box<dyn ScanCursor>> = bounds
+            .array_windows()
+            .map(|[start, end]| self.part(start.clone(), end.clone()))
+            .collect();
         if self.rest.direction == Direction::Descending {
             scans.reverse();
         }

@@ -416,5 +416,5 @@ fn has_duplicates(list: &[u64]) -> bool {
     }
     let mut sorted = list.to_vec();
     sorted.sort_unstable();
-    sorted.windows(2).any(|pair| pair[0] == pair[1])
+    sorted.array_windows().any(|[one, next]| one == next)
 }

@@ -119,9 +119,9 @@ impl Summary {
     /// Returns one message for each gap in the archive, each report of damage, and an unfinished
     /// key rotation.
     pub fn warnings(&self) -> Vec<String> {
-        let gaps = self.windows.windows(2);
+        let gaps = self.windows.array_windows();
         let gaps = gaps
-            .map(|pair| format!("the backup has a gap from {} to {}", pair[0].to, pair[1].from));
+            .map(|[one, next]| format!("the backup has a gap from {} to {}", one.to, next.from));
         let damage =
             self.damaged_until.map(|time| format!("archived data up to {time} was found damaged"));
         let rotation = self.has_two_keys.then(|| {

@@ -495,8 +495,8 @@ fn column_statistics(
 /// The correlation of the values with row order, from −1 to 1, estimated from adjacent pairs.
 fn order_correlation(values: &[&Datum]) -> f64 {
     let mut sum = 0i64;
-    for pair in values.windows(2) {
-        sum += types::compare::compare(pair[1], pair[0]) as i64;
+    for [one, next] in values.array_windows() {
+        sum += types::compare::compare(next, one) as i64;
     }
     if values.len() < 2 { 0.0 } else { sum as f64 / (values.len() - 1) as f64 }
 }

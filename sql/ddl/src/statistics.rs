@@ -105,7 +105,7 @@ pub(crate) fn create_statistics(
             "extended statistics require at least 2 columns",
         ));
     }
-    if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
+    if sorted.array_windows().any(|[one, next]| one == next) {
         return Err(error(
             sqlstate::DUPLICATE_COLUMN,
             "duplicate column name in statistics definition",

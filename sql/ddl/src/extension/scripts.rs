@@ -101,9 +101,9 @@ pub(super) fn update(
         return super::report_no_update(ddl, &old.name, &old.version, wanted);
     };
     let mut extension = old.clone();
-    for step in path.windows(2) {
-        let control = control.of_version(host, step[1])?;
-        schedule(ddl, host, &control, &mut extension, (Some(step[0]), step[1]))?;
+    for &[from, to] in path.array_windows() {
+        let control = control.of_version(host, to)?;
+        schedule(ddl, host, &control, &mut extension, (Some(from), to))?;
     }
     ddl.put(Descriptor::Extension(extension));
     Ok(())

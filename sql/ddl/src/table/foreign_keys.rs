@@ -84,7 +84,7 @@ fn resolve_referenced_key(
     let columns = resolve_columns(parent, names)?;
     let mut sorted = columns.clone();
     sorted.sort_unstable();
-    if sorted.windows(2).any(|pair| pair[0] == pair[1]) {
+    if sorted.array_windows().any(|[one, next]| one == next) {
         return Err(invalid("foreign key referenced-columns list must not contain duplicates"));
     }
     let fitting = parent.indexes.iter().filter(|index| {

@@ -173,9 +173,9 @@ impl Pipeline {
     /// Adds to the row counts of the stages. Element `i` of `rows` counts the rows that have
     /// entered stage `i`, and the last element counts the rows that have left the pipeline.
     pub(super) fn count_rows(&self, rows: &[u64]) {
-        for (stage, rows) in self.stages.iter().zip(rows.windows(2)) {
-            stage.input_rows.fetch_add(rows[0], Ordering::Relaxed);
-            stage.output_rows.fetch_add(rows[1], Ordering::Relaxed);
+        for (stage, &[input, output]) in self.stages.iter().zip(rows.array_windows()) {
+            stage.input_rows.fetch_add(input, Ordering::Relaxed);
+            stage.output_rows.fetch_add(output, Ordering::Relaxed);
         }
     }
 
