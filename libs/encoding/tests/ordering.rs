@@ -197,6 +197,27 @@ proptest! {
     }
 }
 
+/// A key has only the total length, and here that fits no single field.
+#[test]
+fn key_of_an_interval_with_three_large_fields_round_trips() {
+    let interval = Interval {
+        months: -2_115_461_322,
+        days: -992_347_204,
+        microseconds: -6_486_440_774_400_000_000,
+    };
+    let value = Datum::Interval(Arc::new(interval));
+    let columns = [KeyColumn { type_oid: oid::INTERVAL, descending: true, nulls_first: false }];
+    let key = |value: &Datum| {
+        let mut out = Vec::new();
+        encode_key(std::slice::from_ref(value), &columns, &mut out).expect("fits");
+        out
+    };
+    assert!(key(&value) < key(&Datum::Null));
+    let decoded = decode_key(&key(&value), &columns).expect("own bytes");
+    assert!(compare(&decoded[0], &value).is_eq(), "{decoded:?}");
+    assert_eq!(key(&decoded[0]), key(&value));
+}
+
 #[test]
 fn stored_numbers_and_jsonb_match_golden_bytes() {
     let stored = |value: Datum| {

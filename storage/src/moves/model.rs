@@ -9,6 +9,7 @@
 
 pub(crate) mod history;
 mod replica;
+mod scripts;
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
@@ -422,7 +423,7 @@ fn stalled_slot_keeps_the_history_of_its_table_through_moves_and_crashes() {
 }
 
 #[test]
-fn model_catches_every_mutation_of_moves() {
+fn model_catches_every_unscripted_mutation_of_moves() {
     for mutation in [
         Mutation::AppliesBeyondCursor,
         Mutation::DiscardsBelowCursor,
@@ -431,15 +432,12 @@ fn model_catches_every_mutation_of_moves() {
         Mutation::StoresCursorApart,
         Mutation::ReadsBelowSince,
         Mutation::ReportsBeforeDurable,
-        Mutation::GainsBeforeDeletion,
         Mutation::CopiesUnderRangeTombstone,
         Mutation::LeavesRangeUnmixed,
     ] {
         Mutation::inject(Some(mutation));
         let fails = |seed: &u64| catch_unwind(|| run(*seed, &mut Coverage::default())).is_err();
-        // Few seeds catch this mutation, so its search starts at one that is known to.
-        let first = if matches!(mutation, Mutation::GainsBeforeDeletion) { 76 } else { 0 };
-        let caught = (first..first + MUTATION_SEEDS).find(fails);
+        let caught = (0..MUTATION_SEEDS).find(fails);
         Mutation::inject(None);
         let seed = caught.unwrap_or_else(|| panic!("{mutation:?} was not caught"));
         eprintln!("{mutation:?} was caught by seed {seed}");
