@@ -482,7 +482,7 @@ impl Commit for Cluster {
     fn commit(&self, request: CommitRequest) -> BoxFuture<Outcome> {
         // Run the commit in a task of its own, so that dropping the returned future does not cancel
         // it.
-        let task = tokio::spawn(self.route(request).run());
+        let task = runtime::spawn_unboxed(self.route(request).run());
         Box::pin(async move {
             task.await.unwrap_or_else(|_| Outcome::Unknown {
                 reason: "the commit coordinator has stopped".to_owned(),

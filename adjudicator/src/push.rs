@@ -160,9 +160,9 @@ impl ClosedTimestampPusher {
                 pusher.push_after_commits(last);
             }
         });
-        tokio::spawn(Arc::clone(&pusher).push_loop());
-        tokio::spawn(Arc::clone(&pusher).subscribe_loop());
-        tokio::spawn(Arc::clone(&pusher).renew_locally());
+        runtime::spawn(Arc::clone(&pusher).push_loop());
+        runtime::spawn(Arc::clone(&pusher).subscribe_loop());
+        runtime::spawn(Arc::clone(&pusher).renew_locally());
         pusher
     }
 

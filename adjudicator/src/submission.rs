@@ -294,7 +294,7 @@ impl Router {
     async fn send_prepares(self: &Arc<Self>, prepares: Vec<Addressed>) {
         for (to, prepare) in prepares {
             if let Some(unsent) = self.try_send_prepare(to, prepare).await {
-                tokio::spawn(self.clone().send_prepare_after_election(to, unsent));
+                runtime::spawn_unboxed(self.clone().send_prepare_after_election(to, unsent));
             }
         }
     }

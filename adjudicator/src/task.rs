@@ -570,7 +570,7 @@ impl ShardTask {
             return;
         }
         let clock = self.clock.clone();
-        tokio::spawn(async move {
+        runtime::spawn_unboxed(async move {
             if !late.is_zero() {
                 tokio::time::sleep(late).await;
             }

@@ -340,7 +340,7 @@ impl Log {
         match latency {
             None => start_threads(&shared, writer)?,
             Some(latency) => {
-                tokio::spawn(task::write(writer, latency));
+                runtime::spawn(task::write(writer, latency));
             }
         }
         Ok(Log { shared })

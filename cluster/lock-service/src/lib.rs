@@ -166,7 +166,7 @@ impl LeaderState for LockService {
                 && self.is_disk_stalled()
             {
                 let own_locks = departing.locks_of(session::process_ids(self.membership.node_id()));
-                tokio::spawn(self.clone().release_if_still_stalled(own_locks));
+                runtime::spawn(self.clone().release_if_still_stalled(own_locks));
             }
             Box::new(departing) as TransferGuard
         })

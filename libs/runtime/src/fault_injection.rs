@@ -150,9 +150,14 @@ pub fn reached(mark: Mark) {
     }
 }
 
+#[inline]
+pub(crate) fn start_yields() -> u32 {
+    if ENABLED { INSTALLED.get().map_or(0, |it| it.start_yields()) } else { 0 }
+}
+
 /// Makes a new task yield as often as the injector asks, which changes the order of tasks.
-pub fn delay_start<T: 'static>(task: BoxFuture<T>) -> BoxFuture<T> {
-    let yields = if ENABLED { INSTALLED.get().map_or(0, |it| it.start_yields()) } else { 0 };
+pub(crate) fn delay_start<T: 'static>(task: BoxFuture<T>) -> BoxFuture<T> {
+    let yields = start_yields();
     if yields == 0 {
         return task;
     }

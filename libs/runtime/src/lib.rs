@@ -11,4 +11,4 @@ mod tasks;
 pub mod ticks;
 
 pub use clock::{Clock, ManualClock, SystemClock, kernel_clock_error};
-pub use tasks::{spawn, spawn_blocking};
+pub use tasks::{spawn, spawn_blocking, spawn_on, spawn_unboxed};

@@ -103,7 +103,7 @@ impl Transport for InProcessNode {
         let caller = self.caller;
         Box::pin(async move {
             let (here, there) = Stream::pair(STREAM_MESSAGES);
-            tokio::spawn(service?.stream(caller, body, there));
+            runtime::spawn_unboxed(service?.stream(caller, body, there));
             Ok(here)
         })
     }

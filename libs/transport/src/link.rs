@@ -658,7 +658,7 @@ impl Link {
         };
         match is_inline {
             true => inline::start(&Handle::current(), Box::pin(serving)),
-            false => drop(tokio::spawn(serving)),
+            false => drop(runtime::spawn_unboxed(serving)),
         }
     }
 
@@ -672,7 +672,11 @@ impl Link {
             return self.send_urgent(&Frame::Reset { id, reason });
         };
         let serving = service.stream(self.caller, body, stream);
-        drop(if service.is_inline() { inline::spawn(serving) } else { tokio::spawn(serving) });
+        drop(if service.is_inline() {
+            inline::spawn(serving)
+        } else {
+            runtime::spawn_unboxed(serving)
+        });
     }
 }
 

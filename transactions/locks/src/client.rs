@@ -44,7 +44,7 @@ impl Client {
         let runtime = tokio::runtime::Handle::current();
         let client = Arc::new(Client { router, handles: Mutex::default(), runtime });
         let weak = Arc::downgrade(&client);
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             loop {
                 tokio::time::sleep(TICK).await;
                 let Some(client) = weak.upgrade() else { return };
@@ -66,7 +66,8 @@ impl Client {
         // Renew at each node in a separate task, so that an unresponsive node does not delay the
         // renewals at the other nodes.
         for (target, owners) in owners {
-            self.runtime.spawn(Arc::clone(&self.router).call(target, Request::Renew(owners)));
+            let renewal = Arc::clone(&self.router).call(target, Request::Renew(owners));
+            runtime::spawn_on(&self.runtime, renewal);
         }
     }
 
@@ -345,7 +346,7 @@ impl Handle {
             work.await;
         });
         let done = done.shared();
-        self.client.runtime.spawn(done.clone());
+        runtime::spawn_on(&self.client.runtime, done.clone());
         background.push(Background {
             done,
             keys: keys.into(),

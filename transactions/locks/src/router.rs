@@ -195,7 +195,7 @@ impl NodeRouter {
 
     fn spawn(&self, task: impl FnOnce(Arc<NodeRouter>) -> BoxFuture<()>) {
         if let Some(router) = self.this.upgrade() {
-            self.runtime.spawn(task(router));
+            runtime::spawn_on(&self.runtime, task(router));
         }
     }
 

@@ -129,7 +129,7 @@ impl Server {
         };
         let server = Arc::new(Server { state: Mutex::new(state), clock });
         let weak = Arc::downgrade(&server);
-        tokio::spawn(async move {
+        runtime::spawn(async move {
             loop {
                 tokio::time::sleep(TICK).await;
                 let Some(server) = weak.upgrade() else { return };

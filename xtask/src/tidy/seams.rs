@@ -1,4 +1,5 @@
-//! Checks that only the listed paths read a clock, put a thread to sleep or exit the process.
+//! Checks that only the listed paths read a clock, put a thread to sleep, spawn a tokio task or exit
+//! the process.
 //!
 //! `clippy.toml` bans the calls that no crate may use. This rule covers the calls that some crates
 //! may use.
@@ -78,6 +79,24 @@ const SEAMS: &[(&str, &[&str], &str)] = &[
         "process::exit(",
         &["node/", "clients/", "xtask/"],
         "return an error; only the program decides to end",
+    ),
+    (
+        "tokio::spawn(",
+        &[
+            "libs/runtime/",
+            "libs/session/",
+            "query-processor/",
+            "supervisor/",
+            "gateway/",
+            "tools/",
+            "node/",
+            "clients/",
+            "xtask/",
+            // These folders have only tests.
+            "journal/src/damage_tests/",
+            "libs/transport/src/network_tests/",
+        ],
+        "spawn through `runtime`, so that the simulator can delay the task",
     ),
     (
         "thread::sleep(",

@@ -225,7 +225,8 @@ impl Trimmer {
             if let Some(record) = own.record.as_ref().filter(|_| abandoned.is_some()) {
                 let copyable = retention::copyable_position(record, &own, &others);
                 let journals = journals.clone();
-                self.runtime.spawn(async move { journals.skip_abandoned(journal, copyable).await });
+                let skipping = async move { journals.skip_abandoned(journal, copyable).await };
+                runtime::spawn_on(&self.runtime, skipping);
             }
             let at_limit = limit(&limits.size).max(abandoned.unwrap_or_default());
             let position = retention::trim_position(&own, &others, at_limit);

@@ -9,7 +9,6 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use corosensei::{Coroutine, CoroutineResult, Yielder};
-use runtime::fault_injection::delay_start;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -52,7 +51,7 @@ impl Future for Fiber {
 pub fn spawn(runtime: &Handle, work: impl FnOnce() + Send + 'static) {
     // A coroutine copies its closure to the new stack, and refuses a large one.
     let work = Box::new(work);
-    runtime.spawn(delay_start(Box::pin(async {
+    runtime::spawn_on(runtime, async {
         let waker = std::future::poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let run = move |yielder: &Yielder<(), ()>, ()| {
             let running = Running { yielder, waker };
@@ -61,7 +60,7 @@ pub fn spawn(runtime: &Handle, work: impl FnOnce() + Send + 'static) {
         };
         let fiber = Fiber(Coroutine::new(run));
         fiber.await;
-    })));
+    });
 }
 
 /// Starts `work` in a new fiber of the current runtime. The future gives its result.

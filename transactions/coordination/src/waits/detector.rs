@@ -110,7 +110,7 @@ impl Detector {
         state.waiters.insert(owner, waiter);
         self.requested.notify_one();
         if !std::mem::replace(&mut state.is_running, true) && !Mutation::NoSearch.is_active() {
-            self.runtime.spawn(Arc::clone(self).run());
+            runtime::spawn_on(&self.runtime, Arc::clone(self).run());
         }
         Registration(self, owner)
     }

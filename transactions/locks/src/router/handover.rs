@@ -73,7 +73,7 @@ impl Drop for Departing {
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let rows = RowLocks::default();
-            runtime.spawn(network.send(self.to, Request::Import { shard, rows }));
+            runtime::spawn_on(&runtime, network.send(self.to, Request::Import { shard, rows }));
         }
     }
 }

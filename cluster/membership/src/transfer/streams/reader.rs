@@ -111,8 +111,8 @@ impl RemoteReader {
         is_useful: fn(&T) -> bool,
     ) -> BoxFuture<Result<T, ReadError>> {
         let reader = self.clone();
-        let task =
-            self.runtime.spawn(async move { reader.ask_any(members, request, is_useful).await });
+        let asking = async move { reader.ask_any(members, request, is_useful).await };
+        let task = runtime::spawn_on(&self.runtime, asking);
         Box::pin(async move { task.await.map_err(|error| ReadError::NotReady(error.to_string()))? })
     }
 }
