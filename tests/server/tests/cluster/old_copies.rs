@@ -2,7 +2,6 @@
 //!
 //! Checks: D1, R2
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
@@ -13,15 +12,10 @@ use tests::server::metric;
 use tests::wait::poll;
 use tests::{Options, Server, forming};
 
-use crate::rejoin::copy_directory;
+use crate::rejoin::{copy_directory, put_back};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const COUNT: &str = "select count(*) from t";
-
-fn put_back(server: &Server, copy: PathBuf) {
-    std::fs::remove_dir_all(server.data_directory()).expect("removed");
-    std::fs::rename(copy, server.data_directory()).expect("renamed");
-}
 
 /// A stopped cluster. Node 3 lacks five rows, and node 1 is back on a copy without them.
 async fn with_one_holder() -> Vec<Server> {
@@ -37,8 +31,7 @@ async fn with_one_holder() -> Vec<Server> {
     }
     assert_eq!(rows(&client, COUNT).await, ["5"]);
     servers[1].stop();
-    servers[0].kill();
-    put_back(&servers[0], copy);
+    put_back(&mut servers[0], copy);
     servers
 }
 

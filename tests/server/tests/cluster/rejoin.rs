@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use tests::bank::connect_soon;
@@ -135,91 +135,43 @@ pub fn copy_directory(server: &Server) -> PathBuf {
     copy
 }
 
-/// Steady writes postpone checkpoints, so the third node cannot tell a copy's age from its storage.
+/// Kills the node, and replaces its data directory by `copy`.
+pub fn put_back(server: &mut Server, copy: PathBuf) {
+    wipe(server);
+    std::fs::rename(copy, server.data_directory()).expect("renamed");
+}
+
+fn assert_copy_is_refused(server: &mut Server, message: &str) {
+    server.spawn();
+    assert_eq!(server.wait_exit().code(), Some(6), "{}", server.log());
+    assert!(server.log().contains(message), "{}", server.log());
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn old_copies_of_the_leader_and_a_follower_are_refused_without_a_checkpoint_in_between() {
-    let options = Options::adjudicators(1).with(&["--min-election-timeout=5s"]);
-    let mut servers = forming::nodes(3, &options);
-    let leader = forming::leaders(&servers[0])[0];
-    servers.swap(0, usize::try_from(leader).expect("a small id") - 1);
-    let client = connect_soon(&servers[0]).await;
-    client.batch_execute("create table t (n int, v uuid)").await.expect("created");
-    let write_for = async |seconds| {
-        let insert = "insert into t select n, gen_random_uuid() from generate_series(1, 1000) n";
-        let (begun, mut written) = (Instant::now(), 0);
-        while begun.elapsed() < Duration::from_secs(seconds) {
-            written += client.execute(insert, &[]).await.expect("inserted");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        written
-    };
-    let victims = &mut servers[..2];
-    let mut written = write_for(2).await;
-    let copies: Vec<PathBuf> = victims.iter().map(copy_directory).collect();
-    written += write_for(6).await;
-    victims.iter_mut().for_each(Server::kill);
-
-    let rename = |from: &Path, to: &Path| std::fs::rename(from, to).expect("renamed");
-    for (server, old) in victims.iter_mut().zip(copies) {
-        let (directory, current) = (server.data_directory(), old.with_extension("current"));
-        rename(&directory, &current);
-        rename(&old, &directory);
-        server.spawn();
-        assert_eq!(server.wait_exit().code(), Some(6), "{}", server.log());
-        assert!(server.log().contains("older than what node"), "{}", server.log());
-        rename(&directory, &old);
-        rename(&current, &directory);
-    }
-    victims.iter_mut().for_each(Server::restart);
-    let counted = rows(&connect_soon(&servers[0]).await, "select count(*) from t").await;
-    assert_eq!(counted, [written.to_string()]);
-}
-
-/// Returns node 1, stopped and put back to a copy from before the others joined, and those others.
-async fn with_copy_of_the_only_voter() -> (Server, Vec<Server>) {
-    let options = Options::adjudicators(1);
-    let mut first = Server::start(options.clone());
-    let old = copy_directory(&first);
-    let others = forming::join(&first, vec![options.clone(), options]);
-    others.iter().for_each(|server| forming::wait_formed(server, 3));
-    rows(&connect_soon(&others[0]).await, "create table t as select 7 as n").await;
-    first.kill();
-    let directory = first.data_directory();
-    std::fs::remove_dir_all(&directory).expect("removed");
-    std::fs::rename(old, &directory).expect("renamed");
-    (first, others)
-}
-
-/// Starts `copy` once for each of the `messages`, and checks that the `others` are unharmed.
-async fn assert_refused(copy: &mut Server, messages: &[&str], others: &[Server]) {
-    for wanted in messages {
-        copy.spawn();
-        assert_eq!(copy.wait_exit().code(), Some(6), "{}", copy.log());
-        assert!(copy.log().contains(wanted), "{}", copy.log());
-    }
-    for server in others {
-        assert_eq!(rows(&connect_soon(server).await, "table t").await, ["7"]);
-    }
+async fn old_copy_of_a_follower_exits_at_its_start() {
+    let mut servers = forming::nodes(3, &forming::stall_tolerant(Options::adjudicators(1)));
+    let copy = copy_directory(&servers[2]);
+    // The commit then needs the acknowledgement of node 3.
+    servers[1].kill();
+    rows(&connect_soon(&servers[0]).await, "create table t as select 7 as n").await;
+    put_back(&mut servers[2], copy);
+    assert_copy_is_refused(&mut servers[2], "older than what node");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_from_before_the_other_nodes_joined_exits_and_does_not_start_again() {
-    let (mut copy, others) = with_copy_of_the_only_voter().await;
-    assert_refused(&mut copy, &["is an earlier copy", "outdated.txt"], &others).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn copy_from_before_the_other_nodes_joined_follows_no_leader_of_a_later_term() {
-    let (mut copy, mut others) = with_copy_of_the_only_voter().await;
-    for _ in 0..2 {
-        others.iter_mut().for_each(Server::kill);
-        others[1].spawn();
-        others[0].restart();
+    let options = Options::adjudicators(1);
+    let mut first = Server::start(options.clone());
+    let copy = copy_directory(&first);
+    let others = forming::join(&first, vec![options.clone(), options]);
+    others.iter().for_each(|server| forming::wait_formed(server, 3));
+    rows(&connect_soon(&others[0]).await, "create table t as select 7 as n").await;
+    put_back(&mut first, copy);
+    assert_copy_is_refused(&mut first, "is an earlier copy");
+    assert_copy_is_refused(&mut first, "outdated.txt");
+    for server in &others {
+        assert_eq!(rows(&connect_soon(server).await, "table t").await, ["7"]);
     }
-    *copy.options_mut() = Options::default().with(&["--wait-for-all-voters"]);
-    assert_refused(&mut copy, &["knows no other node"], &others).await;
-    *copy.options_mut() = Options::default();
-    assert_refused(&mut copy, &["is an earlier copy"], &others).await;
 }
 
 fn cert(ca_directory: &Path, arguments: &[&str]) {

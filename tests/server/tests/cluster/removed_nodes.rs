@@ -1,15 +1,8 @@
 //! Decommissioned nodes that are started where they cannot reach their cluster.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use tests::command::run;
-use tests::connect::try_connect;
-use tests::server::http_get;
-use tests::wait::poll;
 use tests::{Options, Server, forming, wal};
-
-const LIMIT: Duration = Duration::from_secs(90);
 
 fn decommission(member: &Server, nodes: &[&str]) {
     let arguments = [&["node", "decommission", "--force"], nodes].concat();
@@ -54,28 +47,4 @@ async fn node_that_has_learned_of_its_removal_never_starts_again() {
     edit(&servers[3], "quorate.json", |identity| identity["gone"] = false.into());
     edit(&servers[3], "nodes.json", |nodes| nodes[3]["standing"] = "gone".into());
     assert_refuses_to_start(&mut servers[3]);
-}
-
-/// Each change of voters needs a majority of the old ones, which then refuse the older voters.
-#[tokio::test(flavor = "multi_thread")]
-async fn former_majority_that_has_not_learned_of_its_removal_has_no_quorum() {
-    let mut servers = forming::nodes(3, &Options::adjudicators(1));
-    let mut others = forming::join(&servers[2], vec![Options::default(); 2]);
-    servers[0].kill();
-    decommission(&servers[2], &["1"]);
-    let cache = servers[1].data_directory().join("nodes.json");
-    let has_applied = || std::fs::read_to_string(&cache).is_ok_and(|text| text.contains("gone"));
-    assert!(poll(LIMIT, || has_applied().then_some(())).is_some());
-    servers[1].kill();
-    decommission(&servers[2], &["2"]);
-    servers[2].kill();
-    others.iter_mut().for_each(Server::kill);
-    servers[..2].iter_mut().for_each(Server::spawn);
-    // Node 2 has applied the removal of node 1, and tells it so.
-    assert_eq!(servers[0].wait_exit().code(), Some(6), "{}", servers[0].log());
-    let readiness = poll(LIMIT, || http_get(servers[1].http_address(), "/readyz").ok());
-    assert_eq!(readiness.expect("the node answers").0, 503);
-    let connecting = try_connect(&servers[1]);
-    let connected = tokio::time::timeout(Duration::from_millis(500), connecting).await;
-    assert!(!matches!(connected, Ok(Ok(_))), "a removed node serves SQL");
 }

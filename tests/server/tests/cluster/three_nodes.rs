@@ -129,20 +129,6 @@ async fn minority_serves_only_stale_reads_until_quorum_returns() {
     assert_eq!(seen, ["1", "3"]);
 }
 
-/// Kills all nodes at a moment when their membership records are committed to the journals, but not
-/// yet durable in any node's storage.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn cluster_recovers_when_all_nodes_crash_just_after_joining() {
-    let mut servers = three_nodes();
-    let created = connect(&servers[1]).await.batch_execute("create table t (id int)").await;
-    servers.iter_mut().for_each(Server::kill);
-    std::thread::scope(|scope| {
-        servers.iter_mut().for_each(|server| drop(scope.spawn(|| server.restart())));
-    });
-    created.expect("a table");
-    assert_eq!(rows(&connect(&servers[2]).await, "select count(*) from t").await, ["0"]);
-}
-
 /// Runs `quorate cert`.
 fn cert(directory: &std::path::Path, arguments: &[&str]) {
     let mut command = std::process::Command::new(tests::server::program());

@@ -71,20 +71,6 @@ async fn insert_notes(server: &Server, numbers: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_wals_that_lack_different_commits_repair_each_other_and_a_lagging_node() {
-    let mut servers = forming::nodes(3, &Options::adjudicators(1));
-    insert(&servers[0], 0).await;
-    servers[2].kill();
-    insert_notes(&servers[0], 0..30).await;
-    servers[..2].iter_mut().for_each(Server::kill);
-    assert!(wal::flip(&servers[0], &note(10)) && wal::flip(&servers[1], &note(20)));
-    servers.iter_mut().for_each(Server::spawn);
-    for server in &servers {
-        assert_eq!(rows(&connect_soon(server).await, COUNT).await, ["30"]);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn slot_gets_every_change_after_damage_in_the_stored_entries_of_all_nodes() {
     let mut servers = forming::nodes(3, &Options::adjudicators(1));
     insert(&servers[0], 0).await;

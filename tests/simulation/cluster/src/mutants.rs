@@ -320,6 +320,10 @@ const DESCRIBED: &[(&str, Mutant)] = &[
         "a start does not wait for all voters",
         Mutant::Membership(membership::member::hooks::Mutation::SkipWaitForVoters),
     ),
+    (
+        "the only voter follows another leader",
+        Mutant::Journal(journal::Mutation::FollowAsOnlyVoter),
+    ),
     ("a learner counts itself towards a quorum", Mutant::Journal(journal::Mutation::CountLearner)),
     ("a read does not wait for pending writes", Mutant::Pending(Rule::IgnorePendingWrites)),
     (

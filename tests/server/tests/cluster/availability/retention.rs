@@ -1,4 +1,4 @@
-//! Tests that neither a witness nor an absent node prevents log trimming, and that a node that
+//! Tests that an absent node does not prevent log trimming, and that a node that
 //! needs trimmed entries recovers by itself.
 
 use rustix::process::Signal;
@@ -46,20 +46,6 @@ async fn write_until_trimmed(client: &Client, megabytes: usize, servers: &[&Serv
 
 fn readiness(server: &Server) -> (u16, String) {
     http_get(server.http_address(), "/readyz").unwrap_or_default()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn witness_does_not_block_log_trimming() {
-    let mut servers = two_nodes_and_a_witness(&[]);
-    let client = connect(&servers[0]).await;
-    retry(&client, "create table if not exists t (id int primary key, v text)").await;
-    write_until_trimmed(&client, 10, &servers.iter().collect::<Vec<_>>()).await;
-    servers[2].kill();
-    servers[2].restart();
-    assert!(
-        !servers[2].log().contains("fetching a snapshot"),
-        "the witness restarts from its own stored positions"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

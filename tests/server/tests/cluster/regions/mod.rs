@@ -3,7 +3,6 @@
 mod clock_uncertainty;
 mod fairness;
 mod large_commits;
-mod leader_placement;
 mod local_reads;
 mod migrations;
 mod needs_setup;

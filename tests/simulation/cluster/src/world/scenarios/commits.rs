@@ -3,7 +3,6 @@
 //! Checks: R2
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use membership::{Command, NodeError};
 use protocol::{JournalId, ServiceId};
@@ -27,22 +26,12 @@ const fn splitting(name: &'static str, run: fn(&mut World) -> Step) -> Scenario 
     Scenario::new(name, run).clients(Clients::Never)
 }
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const JOURNAL: JournalId = JournalId(0);
-
-/// Repeats a command on the first node until it has committed.
-fn execute(world: &mut World, command: Command) -> Step {
-    world.call(0, |node| async move {
-        while node.member.changes().execute(&command).await.is_err() {
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
-    })
-}
 
 fn commit(world: &mut World, copies: u32) -> Step {
     let (journal_replicas, leader_regions, placement, divide) = Default::default();
     let copies = Some(copies);
-    execute(world, Command::Set { journal_replicas, leader_regions, placement, divide, copies })
+    world.execute(0, Command::Set { journal_replicas, leader_regions, placement, divide, copies })
 }
 
 /// The machine must end with the error after which a server neither restarts nor joins again.
@@ -143,7 +132,7 @@ fn expect_lasting_alert(world: &mut World) -> Step {
     commit(world, 3)?;
     world.pass(SECOND)?;
     expect_alert(world, &holders, "the alert about lost commits ends by itself")?;
-    execute(world, Command::ClearLostCommits)?;
+    world.execute(0, Command::ClearLostCommits)?;
     expect_alert(world, &BTreeSet::new(), "the alert about lost commits cannot be cleared")
 }
 

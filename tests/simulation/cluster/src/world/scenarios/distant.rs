@@ -1,4 +1,4 @@
-//! Steps and a scenario for nodes in several regions, where a follower may commit before its leader
+//! Steps and scenarios for nodes in several regions, where a follower may commit before its leader
 //! knows of the commit.
 //!
 //! Checks: D1
@@ -17,6 +17,10 @@ pub const LEADER_AND_LEARNER: Scenario = Scenario::new("leader-and-learner", lea
         plan.set_nodes(4, 4);
         apart(plan);
     });
+pub const FAR_LEADER: Scenario = Scenario::new("far-leader", far_leader).with(|plan| {
+    apart(plan);
+    plan.shards = 4;
+});
 
 const JOURNAL: JournalId = JournalId(0);
 
@@ -64,4 +68,29 @@ fn leader_and_learner(world: &mut World) -> Step {
     world.pass(SECOND)?;
     let is_delivered = world.delivered.transactions().iter().any(|one| one.id == id);
     ensure(!is_delivered, "a learner commits without a quorum")
+}
+
+/// A leads, and is far from B and C. They commit equally often, so no region makes most commits.
+fn far_leader(world: &mut World) -> Step {
+    let journals = Vec::from_iter((0..world.plan.shards).map(JournalId));
+    let leads_all = |world: &World, index| {
+        world.node(index).is_ok_and(|node| journals.iter().all(|journal| node.leads(*journal)))
+    };
+    journals.iter().try_for_each(|journal| world.make_leader(A, *journal))?;
+    for (one, other, millis) in [(A, B, 100), (A, C, 100), (B, C, 5)] {
+        let [one, other] = [one, other].map(|index| world.machines[index].node);
+        world.net.set_distance(one, other, millis * MILLI);
+        world.net.set_distance(other, one, millis * MILLI);
+    }
+    world.pass(15 * SECOND)?;
+    ensure(leads_all(world, A), "the leaders move although nobody commits")?;
+    for _ in 0..60 {
+        if leads_all(world, B) || leads_all(world, C) {
+            return Ok(());
+        }
+        let other = world.fork(C, |node| (0..2).for_each(|_| node.insert(&[0])))?;
+        world.insert_rows(B, 2)?;
+        world.join(other)?;
+    }
+    Err("the leaders stay far from the clients".to_owned())
 }

@@ -2,17 +2,34 @@
 //!
 //! Checks: D1, R2
 
+use membership::NodeError;
 use protocol::ServiceId;
 
 use super::short_logs::{ELECTIONS, JOURNAL, damaged, has_leader, leave_c_behind, wal};
 use super::{A, B, C, Clients, Scenario, Step, ensure};
 use crate::clock::SECOND;
 use crate::damage::Directory;
-use crate::world::World;
+use crate::operator::Operator;
+use crate::world::{Provision, World};
 
 pub const TOLD_COPY: Scenario = Scenario::new("told-copy", told_copy).with(damaged);
 pub const UNCHECKED_COPY: Scenario =
     Scenario::new("unchecked-copy", unchecked_copy).clients(Clients::Never).with(damaged);
+pub const COPIES_WITHOUT_CHECKPOINT: Scenario =
+    Scenario::new("copies-without-checkpoint", copies_without_checkpoint).with(damaged);
+pub const ONLY_VOTER: Scenario =
+    Scenario::new("only-voter", only_voter).clients(Clients::Never).with(|plan| {
+        damaged(plan);
+        plan.set_nodes(1, 3);
+    });
+
+/// The machine must refuse its data directory, for a reason that contains `text`.
+fn expect_refusal(world: &mut World, index: usize, text: &str) -> Step {
+    match world.run_to_exit(index, "an old copy is not refused")? {
+        NodeError::DataDirectory(reason) if reason.contains(text) => Ok(()),
+        other => Err(format!("an old copy ends with {other:?}")),
+    }
+}
 
 /// A acknowledges commits of B, and is then stopped and replaced by a copy from before them.
 fn forget_commits(world: &mut World) -> Step {
@@ -68,4 +85,59 @@ fn unchecked_copy(world: &mut World) -> Step {
     ensure(wal(world, A).last_index() == last, "an old copy is given entries")?;
     world.node(A)?.services.register(ServiceId::StaleDataCheck, reports);
     world.await_exit(A, "a running old copy is not noticed").map(drop)
+}
+
+/// The leader and a follower go back in turn. Without checkpoints, only their reports of synced
+/// entries tell C how old the copies are.
+fn copies_without_checkpoint(world: &mut World) -> Step {
+    world.stop_checkpoints();
+    world.make_leader(A, JOURNAL)?;
+    world.insert_rows(A, 3)?;
+    let copies = [A, B].map(|index| (index, Directory::of(&world.machines[index])));
+    world.insert_rows(A, 3)?;
+    // The nodes report about once a second.
+    world.pass(3 * SECOND)?;
+    [A, B].into_iter().for_each(|index| world.kill(index));
+    for (index, copy) in copies {
+        let latest = Directory::of(&world.machines[index]);
+        copy.put_back(&world.machines[index]);
+        expect_refusal(world, index, "older than what node")?;
+        latest.put_back(&world.machines[index]);
+        world.machines[index].directory.lock().marks.clear();
+    }
+    [A, B].into_iter().for_each(|index| world.start(index));
+    world.expect_rows(&[A, B, C], 6)
+}
+
+/// A goes back to the time when it was the only voter, and meets the leader of a later term.
+fn only_voter(world: &mut World) -> Step {
+    let copy = Directory::of(&world.machines[A]);
+    [B, C].into_iter().for_each(|index| world.provision(index, Provision::InService));
+    let settling = Operator::settling(&world.plan);
+    world.complete(settling);
+    world.insert_rows(B, 1)?;
+    world.kill(A);
+    copy.put_back(&world.machines[A]);
+    world.machines[A].directory.lock().address_cache = None;
+    for _ in 0..2 {
+        [B, C].into_iter().for_each(|index| world.restart(index));
+        world.expect_rows(&[B, C], 1)?;
+    }
+    world.machines[A].directory.lock().waits_for_voters = true;
+    expect_refusal(world, A, "knows no other node")?;
+    world.machines[A].directory.lock().waits_for_voters = false;
+
+    // The leader's requests arrive before anything that would stop the copy.
+    world.disconnect(A, &[B, C]);
+    world.start(A);
+    world.until_ready(A, "a copy of the only voter does not start")?;
+    world.withhold(A, ServiceId::Heartbeat)?;
+    let reports = world.withhold(A, ServiceId::StaleDataCheck)?;
+    world.reconnect(A, &[B, C]);
+    let leads_alone = |world: &World| world.node(A).is_ok_and(|node| node.leads(JOURNAL));
+    world.tick_while(ELECTIONS, leads_alone);
+    ensure(leads_alone(world), "a copy of the only voter follows another leader")?;
+    world.node(A)?.services.register(ServiceId::StaleDataCheck, reports);
+    expect_refusal(world, A, "is an earlier copy")?;
+    world.expect_rows(&[B, C], 1)
 }

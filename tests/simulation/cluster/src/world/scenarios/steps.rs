@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use commit::request_at;
 use futures::FutureExt;
-use membership::NodeError;
+use membership::{Command, NodeError};
 use protocol::key::{PRIMARY_INDEX, prefix, spread_table};
+use protocol::storage::{Direction, ScanRequest};
 use protocol::transaction::{CommitRequest, ConflictClass, Write};
 use protocol::{JournalId, ServiceId, ShardId, Timestamp};
 use tokio::task::JoinHandle;
@@ -54,6 +55,24 @@ impl Node {
             }
             block_on(tokio::time::sleep(RETRY_INTERVAL));
         }
+    }
+
+    /// Counts the rows of [`Node::insert`] in a fresh snapshot. It must run in a fiber.
+    fn count_rows(&self) -> Option<usize> {
+        let tau = block_on(self.committer.fresh_snapshot(Timestamp::ZERO)).ok()?;
+        let bound = |index| Bytes::copy_from_slice(&prefix(spread_table(TABLE), index));
+        let request = ScanRequest {
+            start: bound(PRIMARY_INDEX),
+            end: bound(PRIMARY_INDEX + 1),
+            tau,
+            direction: Direction::Ascending,
+            filter: None,
+            limit: None,
+        };
+        let mut cursor = self.rows.scan(request).ok()?;
+        let mut rows = Vec::new();
+        while cursor.next_batch(&mut rows, 256).ok()? {}
+        Some(rows.len())
     }
 
     pub(super) fn leads(&self, journal: JournalId) -> bool {
@@ -125,6 +144,32 @@ impl World {
     /// Commits rows to the first journal through a machine, one after the other.
     pub(crate) fn insert_rows(&mut self, index: usize, count: usize) -> Step {
         self.block(index, move |node| (0..count).for_each(|_| node.insert(&[0])))
+    }
+
+    /// Each of the machines must become ready, and read `count` inserted rows.
+    pub(super) fn expect_rows(&mut self, indexes: &[usize], count: usize) -> Step {
+        for &index in indexes {
+            self.until_ready(index, "a node does not become ready")?;
+            let found = self.block(index, |node| {
+                loop {
+                    match node.count_rows() {
+                        Some(found) => return found,
+                        None => block_on(tokio::time::sleep(RETRY_INTERVAL)),
+                    }
+                }
+            })?;
+            ensure(found == count, &format!("node {} has {found} of {count} rows", index + 1))?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a command on a machine until it has committed.
+    pub(super) fn execute(&mut self, index: usize, command: Command) -> Step {
+        self.call(index, |node| async move {
+            while node.member.changes().execute(&command).await.is_err() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        })
     }
 
     /// Returns when all running nodes know that the machine leads `journal`.

@@ -34,16 +34,17 @@ fn make_checkpoint(world: &World, index: usize) -> Step {
 fn two_damaged_logs(world: &mut World) -> Step {
     let first = leave_c_behind(world, A)?;
     world.insert_rows(A, 4)?;
-    [A, B].into_iter().for_each(|index| world.kill(index));
+    [A, B, C].into_iter().for_each(|index| world.kill(index));
     wal(world, A).damage_entry(first).store(&world.machines[A]);
     wal(world, B).damage_entry(first + 2).store(&world.machines[B]);
     world.reconnect(C, &[A, B]);
-    world.start(A);
+    [A, C].into_iter().for_each(|index| world.start(index));
     world.until_open(A)?;
     world.pass(SECOND)?;
     world.restart(A);
     world.start(B);
-    world.until("two damaged logs do not repair each other", has_leader)
+    world.until("two damaged logs do not repair each other", has_leader)?;
+    world.expect_rows(&[A, B, C], 5)
 }
 
 /// A scrub finds a damaged entry, which cannot be trimmed.
