@@ -30,10 +30,10 @@ use crate::trace::Trace;
 pub const SUBJECT: Subject =
     Subject { name: "advisory", bugs: BUGS, marks: MARKS, new: || Arc::new(Advisory::default()) };
 
+/// Random sessions seldom deadlock, so [`scenarios::SHARED_DEADLOCK`] requires that case.
 const MARKS: &[&str] = &[
     "advisory: granted after a wait",
     "advisory: cancelled",
-    "advisory: deadlock",
     "advisory: commit abandoned",
     "advisory: commit refused after the loss of a lock",
     "advisory: lease revoked",
