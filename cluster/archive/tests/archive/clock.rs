@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archiver, ClusterShape, ExpiryClock, OnGap, PinKind, Summary, Target, WallTime};
+use archive::{Archiver, ExpiryClock, OnGap, PinKind, Summary, Target, WallTime};
 use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::database::{Database, SECOND};
+use crate::database::{Database, SECOND, current_shape};
 use crate::store::TestStore;
 
 const STEP: u64 = 600;
@@ -41,8 +41,9 @@ impl Node {
     /// `elapsed` seconds, and runs the archiver. A difference between the two simulates a jump of
     /// the wall clock.
     fn tick(&mut self, shown: u64, elapsed: u64) {
-        let shape = ClusterShape::default();
-        self.archiver.describe(shape, Duration::from_secs(self.offset)).expect("describes");
+        self.archiver
+            .describe(current_shape(), Duration::from_secs(self.offset))
+            .expect("describes");
         self.database.work(&mut self.random, 1, shown);
         self.uptime += elapsed;
         while self.archiver.ship().expect("ships") {}

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use archive::restore::with_pin;
 use archive::verify::{check_complete, check_objects};
-use archive::{Archive, ClusterShape, Error, OnGap, Result, Scrubber, Summary, Target, WallTime};
+use archive::{Archive, Error, OnGap, Result, Scrubber, Summary, Target, WallTime};
 use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::database::{DAY, Database, pairs, read_image, settle};
+use crate::database::{DAY, Database, current_shape, pairs, read_image, settle};
 use crate::store::TestStore;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,8 +53,7 @@ impl Sample {
         database.work(&mut random, 20, 1);
         let (store, mut targets) = (Arc::<TestStore>::default(), Vec::new());
         let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
-        let shape = ClusterShape { adjudicators: 1, ..ClusterShape::default() };
-        archiver.describe(shape, Duration::ZERO).expect("describes");
+        archiver.describe(current_shape(), Duration::ZERO).expect("describes");
         let archive = archiver.archive();
         for name in ["early", "late"] {
             for round in 0..5 {

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use archive::store::Store;
 use archive::stream::JournalReader;
-use archive::{Archive, Archiver, Error, Image, Key, KeyRange, OnGap, Result, Source, Tuning};
+use archive::{
+    Archive, Archiver, ClusterShape, Error, Image, Key, KeyRange, OnGap, Result, Source, Tuning,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::delivery::{DeliveredTransaction, Delivery, DeliverySink};
 use protocol::journal::{JournalEntry, Position};
 use protocol::storage::{Direction, ReadStorage, ScanRequest};
 use protocol::transaction::{DecidedTransaction, DecidedWrite, Delta, RowDelta};
-use protocol::{JournalId, TableId, Timestamp, TransactionId};
+use protocol::{ClusterVersion, JournalId, TableId, Timestamp, TransactionId};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use storage::{KvEngine, MemoryEngine, Storage, StorageOptions};
@@ -26,6 +28,10 @@ pub const DAY: Duration = Duration::from_hours(24);
 pub const START: Timestamp = Timestamp(1_800_000_000 * SECOND);
 pub const KEYS: u8 = 40;
 const JOURNALS: usize = 3;
+
+pub fn current_shape() -> ClusterShape {
+    ClusterShape { adjudicators: 1, version: ClusterVersion::LATEST, ..ClusterShape::default() }
+}
 
 /// The test's model of the database: each row has a one-byte key and two counters.
 pub type State = BTreeMap<u8, [i64; 2]>;

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Archiver, ClusterShape, Error, ExpiryClock, OnGap, PinKind, Scrubber, Summary};
+use archive::{Archiver, Error, ExpiryClock, OnGap, PinKind, Scrubber, Summary};
 use protocol::Timestamp;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::database::{DAY, Database, settle};
+use crate::database::{DAY, Database, current_shape, settle};
 use crate::store::TestStore;
 
 #[test]
@@ -42,8 +42,7 @@ fn settled() -> (Database, Arc<TestStore>, Archiver) {
     *store.is_metered.lock() = true;
     database.work(&mut StdRng::seed_from_u64(1), 20, 1);
     let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
-    let shape = ClusterShape { adjudicators: 1, ..ClusterShape::default() };
-    archiver.describe(shape, Duration::ZERO).expect("describes");
+    archiver.describe(current_shape(), Duration::ZERO).expect("describes");
     settle(&archiver, DAY).expect("settles");
     idle(&mut database, 3);
     archiver.ship_if_due().expect("ships");

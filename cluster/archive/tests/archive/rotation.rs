@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::rotation::{add_key, check_key, retire_key};
-use archive::{
-    Archive, Archiver, ClusterShape, Error, Key, KeySource, OnGap, Result, Scrubber, verify,
-};
+use archive::{Archive, Archiver, Error, Key, KeySource, OnGap, Result, Scrubber, verify};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use crate::database::{DAY, Database, settle};
+use crate::database::{DAY, Database, current_shape, settle};
 use crate::store::{Fault, TestStore};
 
 const OLD: [u8; 32] = [b'o'; 32];
@@ -46,7 +44,7 @@ impl Backup {
         let (mut database, store) = (Database::empty(), Arc::<TestStore>::default());
         database.key = Some(key);
         let archiver = database.claim(store.clone(), OnGap::Refuse).expect("claims");
-        archiver.describe(ClusterShape::default(), Duration::ZERO).expect("described");
+        archiver.describe(current_shape(), Duration::ZERO).expect("described");
         let mut backup = Backup { database, store, archiver, random: StdRng::seed_from_u64(1) };
         (0..2).for_each(|_| backup.work().expect("archived"));
         backup
