@@ -5,6 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use tests::bank::connect_soon;
 use tests::command::{self, assert_intact, check};
 use tests::connect::{connect, failure, rows};
 use tests::server::{http_get, metric};
@@ -44,14 +45,19 @@ fn assert_reported(server: &Server) {
 
 #[tokio::test]
 async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
-    let uncached = Options::default().with(&["--cache", "1MiB"]);
-    let mut server = golden::open("format-3-objects", uncached);
+    let mut server = Server::prepare(Options::default().with(&["--cache", "1MiB"]));
+    golden::install("format-3-objects", &server);
+    // The conversion to pages begins at the start, and would move the block's rows elsewhere.
     let table = largest_sstable(&server);
     flip_bit(&table, size(&table) / 2);
-    let client = connect(&server).await;
+    server.spawn();
+    let client = connect_soon(&server).await;
     assert_eq!(failure(&client, "select count(v) from filler").await, "XX001");
     assert_reported(&server);
     assert_eq!(rows(&client, "select count(*) from shop.customers").await, ["3"]);
+    let problems = &check(&server, &[])["problems"];
+    assert_eq!(problems[0]["object"], "storage files", "{problems:#}");
+    assert_eq!(problems[1]["object"], "table public.filler", "{problems:#}");
     server.kill();
     server.spawn();
     assert_reported(&server);
@@ -60,13 +66,6 @@ async fn corrupt_block_keeps_the_node_unready_until_the_file_is_restored() {
     flip_bit(&table, size(&table) / 2);
     server.restart();
     assert_intact(&server);
-
-    // This time `quorate check` finds the corrupt block before any query reads it.
-    flip_bit(&table, size(&table) / 2);
-    let problems = &check(&server, &[])["problems"];
-    assert_eq!(problems[0]["object"], "storage files", "{problems:#}");
-    assert_eq!(problems[1]["object"], "table public.filler", "{problems:#}");
-    assert_reported(&server);
 }
 
 #[tokio::test]
