@@ -10,6 +10,7 @@ use executor::evaluate::{Scope, evaluate, is_true};
 use functions::EvalContext;
 use functions::context::{Formats, NoSession};
 use functions::input_output::sendable;
+use planner::CatalogView;
 use planner::expression::Expr;
 use protocol::key::PREFIX_BYTES;
 use syntax::ast;
@@ -21,7 +22,7 @@ use crate::execution::environment::StatementEnvironment;
 pub fn default(
     relation: &Arc<Relation>,
     column: &Column,
-    environment: &StatementEnvironment,
+    view: &dyn CatalogView,
 ) -> SqlResult<Option<Expr>> {
     let text = match (column.generated, &column.default, column.owned_sequence) {
         (Generated::Stored | Generated::Virtual, _, _) => return Ok(None),
@@ -29,7 +30,7 @@ pub fn default(
         (Generated::IdentityAlways | Generated::IdentityByDefault, _, Some(sequence)) => {
             format!("nextval({sequence}::oid::regclass)")
         }
-        (Generated::No, None, _) => match environment.catalog.user_type(column.type_oid) {
+        (Generated::No, None, _) => match view.catalog_snapshot().user_type(column.type_oid) {
             Some(user_type) => match &user_type.kind {
                 UserTypeKind::Domain { default: Some(text), .. } => text.clone(),
                 _ => return Ok(None),
@@ -39,7 +40,7 @@ pub fn default(
         _ => return Ok(None),
     };
     let target = SqlType::with_modifier(column.type_oid, column.modifier);
-    planner::bind_expression_for_relation(relation, &text, Some(target), environment).map(Some)
+    planner::bind_expression_for_relation(relation, &text, Some(target), view).map(Some)
 }
 
 /// The condition of COPY … WHERE over the table's row.

@@ -1,281 +1,135 @@
-//! Finds the values at which the columns that a sequence feeds begin to refuse its ids. A skip stays
-//! well before them, so that inserts go on working.
+//! The conditions under which the [columns that a sequence feeds](super::fed_columns) accept an id.
+//! A skip stays well before the first id that one of them refuses, so that inserts go on working.
 //!
-//! | source of a limit | example |
+//! | condition | refuses, for example |
 //! | --- | --- |
-//! | the column's type | a `bigint` sequence in the default of an `int` or `numeric(6)` column |
-//! | the default's expression | `'INV' \|\| lpad(nextval('s')::text, 6, '0')`; `nextval('s') * 100` |
-//! | a check of the column or its domain | `CHECK (id < 1000000)`; `CHECK (length(id) <= 8)`; `CHECK (id ~ '^N[0-9]{6}$')` |
-//! | a generated column | `GENERATED ALWAYS AS (lpad(id::text, 6, '0'))` |
-//! | range partitions without a default partition | the end of the last one |
-//! | the same on a column that references it, also indirectly | a `smallint` foreign key |
-//!
-//! What a function or a trigger does with a value is not visible here.
+//! | the value can be computed, and fits its type and domain | 32768 in a `smallint`; `concat('INV-', id)` beyond a `varchar(8)` |
+//! | each check of the column holds | `CHECK (id < 1000000)`; `CHECK (id ~ '^N[0-9]{6}$')` |
+//! | a partition takes the value | an id beyond the last range |
+//! | the value keeps the last digits of the id | 10001 in `lpad(id::text, 4, '0')` |
+//! | the value keeps the first digit of the id | 10001 in `right('0000' \|\| id, 4)` |
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
+use std::rc::Rc;
 
-use catalog::bound::tree::Node;
-use catalog::bound::{Reference, Tree};
-use catalog::objects::parse_name;
-use catalog::partitions::{Bound, End, Strategy};
-use catalog::{Catalog, Column, ConstraintKind, IndexKey, Relation, UserTypeKind};
-use types::{Datum, Oid};
+use catalog::{Catalog, ConstraintKind, IndexKey};
+use executor::evaluate::Scope;
+use executor::modify::partitions::{belongs, key_of};
+use planner::expression::Expr;
+use planner::walk::{conjuncts, same_datum};
+use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 
-use super::magnitudes::{
-    DEPTH_MAX, Source, binary, builtin_call, declared_width, digits_of_pattern, integer,
-    magnitude_at, magnitude_of_type, text, with_digits, without_casts,
-};
+use super::fed_columns::{FedColumn, bind, fed_columns, reads};
+use crate::errors::guarded;
+use crate::execution::expressions;
 
-/// The refused values of the sequences of one database, by OID.
-pub fn refused_values(catalog: &Catalog) -> HashMap<Oid, BTreeSet<i128>> {
-    let mut found: HashMap<Oid, BTreeSet<i128>> = HashMap::new();
-    let mut by_name: HashMap<&str, Vec<Oid>> = HashMap::new();
-    for sequence in catalog.relations().filter(|relation| relation.sequence.is_some()) {
-        by_name.entry(&sequence.name).or_default().push(sequence.oid);
-    }
-    for relation in catalog.relations() {
-        if let Some((owner, number)) = relation.sequence.as_ref().and_then(|one| one.owned_by)
-            && let Some(table) = catalog.relation(owner)
-            && let Some(column) = table.column_by_number(number)
-        {
-            let limits = Limits::with_references(catalog, table, column);
-            found.entry(relation.oid).or_default().extend(limits.refused(None));
-        }
-        for column in relation.live_columns() {
-            let Some(default) = default_of(catalog, column) else { continue };
-            let bound = default.references.iter().filter_map(|reference| match *reference {
-                Reference::Relation(oid) | Reference::Object(oid) => Some(oid),
-                _ => None,
-            });
-            let names = names_as_text(&default);
-            let named = names.iter().filter_map(|name| by_name.get(name.as_str()));
-            for oid in bound.chain(named.flatten().copied()) {
-                let limits = Limits::with_references(catalog, relation, column);
-                found.entry(oid).or_default().extend(limits.refused(default.expression()));
-            }
-        }
+/// The classes of SQLSTATE for bad data and for violated constraints.
+const REFUSALS: [&str; 2] = ["22", "23"];
+/// This many consecutive ids must have different values. Two would also pass for `id / 1000`.
+const NEIGHBOURS: i64 = 4;
+
+/// Whether a column accepts an id.
+pub type Condition<'a> = Box<dyn Fn(i64) -> bool + 'a>;
+type Test<'a> = Box<dyn Fn(&FedColumn<'_>, i64) -> SqlResult<bool> + 'a>;
+
+/// The conditions of the sequences of one database, by OID.
+pub fn conditions(catalog: &Catalog) -> HashMap<Oid, Vec<Condition<'_>>> {
+    let mut found: HashMap<Oid, Vec<Condition<'_>>> = HashMap::new();
+    for (sequence, fed) in fed_columns(catalog) {
+        let mut tests: Vec<Test<'_>> = vec![Box::new(|fed, id| fed.value_at(id).map(|_| true))];
+        tests.extend(digit_tests(&fed));
+        tests.extend(checks(&fed));
+        tests.extend(routing(&fed));
+        let conditions = tests.into_iter().map(|test| condition(Rc::clone(&fed), test));
+        found.entry(sequence).or_default().extend(conditions);
     }
     found
 }
 
-/// The sequences that a default looks up by name each time, as in `nextval('s'::text)`. The names
-/// lack their schemas, because the search path of the inserting session may choose any of them.
-fn names_as_text(default: &Tree) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut waiting = Vec::from_iter(default.expression());
-    while let Some(node) = waiting.pop() {
-        if let Some(("nextval", arguments)) = builtin_call(node) {
-            let name = arguments.into_iter().find_map(text).and_then(parse_name);
-            names.extend(name.and_then(|mut parts| parts.pop()));
-        } else if let Node::Call(call) = node {
-            waiting.extend(call.arguments.iter().map(|(_, argument)| argument));
-        } else if let Node::Construct { arguments, .. } = node {
-            waiting.extend(arguments);
-        } else if let Node::Assigned(operand) | Node::Cast { operand, .. } = node {
-            waiting.push(operand);
-        } else if let Some((_, left, right)) = binary(node) {
-            waiting.extend([left, right]);
+/// An id passes a test that cannot be evaluated here, because a limit that does not exist would make
+/// ids repeat.
+fn condition<'a>(fed: Rc<FedColumn<'a>>, test: Test<'a>) -> Condition<'a> {
+    Box::new(move |id| {
+        guarded(|| test(&fed, id)).unwrap_or_else(|error| {
+            !REFUSALS.iter().any(|class| error.sqlstate().starts_with(class))
+        })
+    })
+}
+
+/// A row with only this column, so that a condition on other columns is unknown, and refuses nothing.
+fn row_at(fed: &FedColumn<'_>, id: i64) -> SqlResult<Row> {
+    let mut row = vec![Datum::Null; fed.table.columns.len()];
+    row[fed.position] = fed.value_at(id)?;
+    Ok(row)
+}
+
+/// A key must tell all ids apart, and so must text that the sequence fills directly. Other generated
+/// text may be meant to hold just the last digits, and other numbers may be rounded or wrap around.
+fn digit_tests<'a>(fed: &FedColumn<'_>) -> [Test<'a>; 2] {
+    let own = IndexKey::Column(fed.column().number);
+    let mut keys = fed.table.indexes.iter().filter(|index| fed.table.is_key(index));
+    let is_key = keys.any(|index| index.columns.iter().all(|one| one.key == own));
+    let is_text = |value: &Datum| matches!(value, Datum::Text(_) | Datum::Citext(_));
+    let keeps_last = move |fed: &FedColumn<'_>, id: i64| {
+        let value = fed.value_at(id)?;
+        let direction = if id.unsigned_abs() > NEIGHBOURS as u64 { -id.signum() } else { 1 };
+        let neighbours = (0..NEIGHBOURS).map(|distance| id + distance * direction);
+        Ok(!(is_key || is_text(&value)) || have_different_values(fed, neighbours))
+    };
+    let keeps_first = move |fed: &FedColumn<'_>, id: i64| {
+        let value = fed.value_at(id)?;
+        let shorter = id % 10_i64.pow(id.unsigned_abs().checked_ilog10().unwrap_or(0));
+        let identifies = is_key || fed.depth == 0 && is_text(&value);
+        Ok(!identifies || id == shorter || have_different_values(fed, [id, shorter]))
+    };
+    [Box::new(keeps_last), Box::new(keeps_first)]
+}
+
+fn have_different_values(fed: &FedColumn<'_>, ids: impl IntoIterator<Item = i64>) -> bool {
+    let values = ids.into_iter().filter_map(|id| fed.value_at(id).ok());
+    let values = Vec::from_iter(values.filter(|value| !value.is_null()));
+    (0..values.len()).all(|at| values[..at].iter().all(|other| !same_datum(other, &values[at])))
+}
+
+/// One test for each part of the checks that read the column. A child table that shares its parent's
+/// default has none: its checks divide the ids among the children.
+fn checks<'a>(fed: &FedColumn<'_>) -> Vec<Test<'a>> {
+    let (table, column) = (fed.table, fed.column());
+    let mut parents = table.parents().filter_map(|parent| fed.context.catalog.relation(parent));
+    if parents.any(|one| one.column(&column.name).is_some_and(|own| own.default == column.default))
+    {
+        return Vec::new();
+    }
+    let mut parts = Vec::new();
+    for constraint in &table.constraints {
+        if let ConstraintKind::Check { sql, columns, .. } = &constraint.kind
+            && columns.contains(&column.number)
+            && let Some(check) = bind(&fed.context, table, sql, SqlType::new(oid::BOOL))
+        {
+            conjuncts(check, &mut parts);
         }
     }
-    names
-}
-
-/// The domains that make up a type, outermost first.
-fn domains(catalog: &Catalog, type_oid: Oid) -> impl Iterator<Item = &UserTypeKind> {
-    let kind_of = move |type_oid| catalog.user_type(type_oid).map(|found| &found.kind);
-    let inner = move |kind: &&UserTypeKind| {
-        let UserTypeKind::Domain { base, .. } = kind else { return None };
-        kind_of(*base)
-    };
-    std::iter::successors(kind_of(type_oid), inner).take(DEPTH_MAX)
-}
-
-fn default_of(catalog: &Catalog, column: &Column) -> Option<Tree> {
-    let of_domain = || {
-        domains(catalog, column.type_oid).find_map(|kind| {
-            let UserTypeKind::Domain { default, .. } = kind else { return None };
-            default.as_deref()
+    let test = |part: Expr| -> Test<'a> {
+        Box::new(move |fed, id| {
+            let result = expressions::value(&part, &row_at(fed, id)?, &fed.context)?;
+            Ok(!matches!(result, Datum::Bool(false)))
         })
     };
-    Tree::decode(column.default.as_deref().or_else(of_domain)?)
+    parts.into_iter().map(test).collect()
 }
 
-/// What some columns accept.
-#[derive(Default)]
-struct Limits {
-    /// Every value must be nearer to zero than each of these.
-    magnitudes: BTreeSet<i128>,
-    /// The bounds of checks and partitions.
-    bounds: Vec<i128>,
-    /// The numbers of digits that patterns allow, whatever text is around them.
-    digits: Vec<i128>,
-}
-
-impl Limits {
-    /// The limits of a column, and of the columns that foreign keys lead to from there.
-    fn with_references(catalog: &Catalog, table: &Relation, column: &Column) -> Limits {
-        let mut limits = Limits::default();
-        let mut visited = BTreeSet::new();
-        let mut waiting = vec![(table, column)];
-        while let Some((table, column)) = waiting.pop() {
-            if visited.insert((table.oid, column.number)) {
-                limits.add_column(catalog, table, column);
-                limits.add_generated(catalog, table, column);
-                waiting.extend(referencing(catalog, table, column));
-            }
-        }
-        limits
-    }
-
-    /// Adds the limits of the columns that are generated from `column`.
-    fn add_generated(&mut self, catalog: &Catalog, table: &Relation, column: &Column) {
-        for generated in table.live_columns().filter(|other| other.is_generated()) {
-            let Some(tree) = default_of(catalog, generated) else { continue };
-            let Some(expression) = tree.expression() else { continue };
-            let mut own = Limits::default();
-            own.add_column(catalog, table, generated);
-            let is_key = table.indexes.iter().filter(|index| table.is_key(index)).any(|index| {
-                index.columns.iter().any(|one| one.key == IndexKey::Column(generated.number))
-            });
-            // The last digits of an id may repeat, unless they are a key.
-            if !is_key && matches!(builtin_call(without_casts(expression)), Some(("right", _))) {
-                continue;
-            }
-            let is_id = |node: &Node| is_column(&tree, node, column);
-            let width = |node: &Node| {
-                let found = table.live_columns().find(|other| is_column(&tree, node, other))?;
-                declared_width(found).filter(|_| found.number != column.number)
-            };
-            let source = Source { is_id: &is_id, width: &width };
-            let bounds = own.bounds.into_iter().map(i128::abs).filter(|bound| *bound > 1);
-            self.digits.extend(own.digits);
-            let at_id = |magnitude| magnitude_at(&source, expression, magnitude, 0);
-            self.magnitudes.extend(own.magnitudes.into_iter().chain(bounds).filter_map(at_id));
-        }
-    }
-
-    fn add_column(&mut self, catalog: &Catalog, table: &Relation, column: &Column) {
-        self.magnitudes.insert(magnitude_of_type(column.type_oid, column.modifier));
-        for kind in domains(catalog, column.type_oid) {
-            if let UserTypeKind::Domain { base, modifier, checks, .. } = kind {
-                self.magnitudes.insert(magnitude_of_type(*base, *modifier));
-                for (_, check) in checks {
-                    self.add_check(check, column);
-                }
-            }
-        }
-        for constraint in &table.constraints {
-            if let ConstraintKind::Check { sql, columns, .. } = &constraint.kind
-                && columns.contains(&column.number)
-            {
-                self.add_check(sql, column);
-            }
-        }
-        self.bounds.extend(partition_ends(catalog, table, column).unwrap_or_default());
-    }
-
-    /// Adds the constants with which a check compares `column`, a domain's `VALUE`, or their length.
-    fn add_check(&mut self, check: &str, column: &Column) {
-        let Some(tree) = Tree::decode(check) else { return };
-        let is_value = |node: &Node| {
-            let node = without_casts(node);
-            is_column(&tree, node, column) || matches!(node, Node::Keyword(_))
-        };
-        let is_length = |node: &Node| {
-            builtin_call(node).is_some_and(|(name, arguments)| {
-                name.ends_with("length") && arguments.into_iter().any(is_value)
-            })
-        };
-        let mut conditions = Vec::from_iter(tree.expression());
-        while let Some(condition) = conditions.pop() {
-            if let Node::And(parts) | Node::Or(parts) = condition {
-                conditions.extend(parts);
-            } else if let Node::Not(operand) = condition {
-                conditions.push(operand);
-            } else if let Some(("<" | "<=" | ">" | ">=", left, right)) = binary(condition)
-                && (is_value(left) || is_value(right))
-            {
-                self.bounds.extend(integer(left).or(integer(right)));
-            } else if let Some((operator @ ("<" | "<=" | "="), left, right)) = binary(condition)
-                && is_length(left)
-                && let Some(length) = integer(right)
-            {
-                self.magnitudes.insert(with_digits(length - i128::from(operator == "<")));
-            } else if let Some(("~" | "~*", left, right)) = binary(condition)
-                && is_value(left)
-            {
-                self.digits.extend(text(right).and_then(digits_of_pattern));
-            }
-        }
-    }
-
-    /// The refused values of a sequence that the columns get through `default`, or unchanged.
-    fn refused(mut self, default: Option<&Node>) -> Vec<i128> {
-        let is_nextval = |node: &Node| matches!(builtin_call(node), Some(("nextval", _)));
-        let source = Source { is_id: &is_nextval, width: &|_| None };
-        self.bounds.extend(self.digits.into_iter().map(with_digits));
-        for magnitude in self.magnitudes {
-            let through = default.and_then(|node| magnitude_at(&source, node, magnitude, 0));
-            let magnitude = through.unwrap_or(magnitude);
-            self.bounds.extend([-magnitude, magnitude]);
-        }
-        self.bounds
-    }
-}
-
-/// The columns whose foreign keys reference `column`.
-fn referencing<'a>(
-    catalog: &'a Catalog,
-    table: &Relation,
-    column: &Column,
-) -> Vec<(&'a Relation, &'a Column)> {
-    let mut found = Vec::new();
-    for child in table.referenced_by.iter().filter_map(|child| catalog.relation(*child)) {
-        for constraint in &child.constraints {
-            if let ConstraintKind::ForeignKey(key) = &constraint.kind
-                && key.parent == table.oid
-                && let Some(at) = key.parent_columns.iter().position(|n| *n == column.number)
-                && let Some(referencing) = child.column_by_number(key.columns[at])
-            {
-                found.push((&**child, referencing));
-            }
-        }
-    }
-    found
-}
-
-fn is_column(tree: &Tree, node: &Node, column: &Column) -> bool {
-    let Node::OwnColumn { field: Some(field), .. } = node else { return false };
-    tree.fields.get(*field).is_some_and(|field| field.name == column.name)
-}
-
-/// The ends of the ranges of `column` that the partitions of `table` cover. `None` if the column
-/// is not the range key, or if a default partition takes the other values.
-fn partition_ends(catalog: &Catalog, table: &Relation, column: &Column) -> Option<Vec<i128>> {
-    let partitioning = table.partitioning.as_ref()?;
-    let is_key = partitioning.keys.first()?.key == IndexKey::Column(column.number);
-    if !is_key || partitioning.strategy != Strategy::Range {
-        return None;
-    }
-    let value = |ends: &[End]| {
-        let End::Value(datum) = ends.first()? else { return None };
-        match datum {
-            Datum::Int2(value) => Some(i128::from(*value)),
-            Datum::Int4(value) => Some(i128::from(*value)),
-            Datum::Int8(value) => Some(i128::from(*value)),
-            Datum::Numeric(value) => value.to_i64().ok().map(i128::from),
-            _ => None,
-        }
-    };
-    let mut starts = BTreeSet::new();
-    let mut ends = BTreeSet::new();
-    for partition in table.partitions.iter().filter_map(|oid| catalog.relation(*oid)) {
-        let Bound::Range { from, to } = Bound::read(&partition.partition.as_ref()?.bound).ok()?
-        else {
-            return None;
-        };
-        starts.extend(value(&from));
-        ends.extend(value(&to));
-    }
-    Some(starts.symmetric_difference(&ends).copied().collect())
+/// The test of a table that is partitioned by the column. If the table is itself a partition for some
+/// of the ids, the other ids pass.
+fn routing<'a>(fed: &FedColumn<'_>) -> Option<Test<'a>> {
+    fed.table.partitioning.as_ref()?;
+    let mut target = guarded(|| planner::bind_target(fed.table.oid, &fed.context)).ok()?;
+    let uses_column = |key: &[Expr]| key.iter().any(|part| reads(part, fed.position));
+    let partitions = target.partitions.filter(|partitions| uses_column(&partitions.key))?;
+    target.bounds.retain(|bound| uses_column(&bound.key));
+    let bounds = target.bounds;
+    Some(Box::new(move |fed, id| {
+        let (row, scope) = (row_at(fed, id)?, Scope::detached(&fed.context, &[], &[]));
+        let partition = partitions.members.find(&key_of(&partitions.key, &row, &scope)?)?;
+        Ok(partition.is_some() || !belongs(&bounds, &row, &scope)?)
+    }))
 }

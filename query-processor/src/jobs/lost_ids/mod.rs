@@ -8,8 +8,9 @@
 //! | transaction ids, and the keys of rows without a primary key | come from the clock, so they do not repeat |
 //! | storage ids of indexes, and of tables with a placement or a home region | may repeat; nothing outside the cluster refers to them |
 
+mod catalog_only;
 mod column_limits;
-mod magnitudes;
+mod fed_columns;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use catalog::{BOOTSTRAP_DATABASE, Catalog, qualified, quote_identifier};
 use coordination::lost_ids::Progress;
 pub use coordination::lost_ids::{Cause, Reached, Skip, Summary};
-use coordination::sequences::skip::advance;
+use coordination::sequences::skip::{advance, first_refused};
 use protocol::Timestamp;
 use protocol::key::prefix_end;
 use protocol::storage::{Direction, ReadStorage, ScanRequest, StoredRow};
@@ -38,11 +39,15 @@ const SCAN_ROWS: usize = 1_000;
 /// Returns the rows under a key prefix, from a backup or from storage.
 pub type Scan<'a> = &'a dyn Fn(Vec<u8>) -> SqlResult<Vec<StoredRow>>;
 
+/// The stored counters of the sequences, by OID.
+type Counters = HashMap<Oid, bytes::Bytes>;
+
 struct Sequence {
     oid: Oid,
     name: String,
     definition: Definition,
-    refused: Vec<i128>,
+    /// The first id that a column refuses.
+    refused: Option<i64>,
 }
 
 impl Sequence {
@@ -56,7 +61,7 @@ impl Sequence {
     ) -> SqlResult<Option<Counter>> {
         let Some(counter) = unless_damaged(counter)? else { return Ok(None) };
         let reached = reached.sequences.get(&self.oid).copied();
-        let advance = advance(counter, &self.definition, &self.refused, reached, skip);
+        let advance = advance(counter, &self.definition, self.refused, reached, skip);
         summary.sequences += 1;
         if advance.is_limited {
             summary.note_limited(&self.name, advance.values);
@@ -76,25 +81,38 @@ fn unless_damaged<T>(read: SqlResult<T>) -> SqlResult<Option<T>> {
     }
 }
 
-fn sequences_in(catalog: &Catalog) -> Vec<Sequence> {
-    let mut refused = column_limits::refused_values(catalog);
+fn sequences_in(
+    catalog: &Catalog,
+    counters: &Counters,
+    skip: Skip,
+    reached: &Reached,
+) -> Vec<Sequence> {
+    let mut conditions = column_limits::conditions(catalog);
     let database = catalog.own_database().map_or("postgres", |database| database.name.as_str());
     let mut sequences = Vec::new();
     for relation in catalog.relations() {
         let Some(definition) = &relation.sequence else { continue };
         let schema = catalog.schema(relation.schema).map_or("", |schema| schema.name.as_str());
+        let definition = definition_of(definition);
+        let conditions = conditions.remove(&relation.oid).unwrap_or_default();
+        let reached = reached.sequences.get(&relation.oid).copied();
+        let counter = counter_in(counters, relation.oid, &definition).ok();
         sequences.push(Sequence {
             oid: relation.oid,
             name: format!("{}.{}", quote_identifier(database), qualified(schema, &relation.name)),
-            definition: definition_of(definition),
-            refused: refused.remove(&relation.oid).into_iter().flatten().collect(),
+            definition,
+            refused: counter.and_then(|counter| {
+                first_refused(counter, &definition, &conditions, reached, skip)
+            }),
         });
     }
     sequences
 }
 
 /// The sequences of all databases, in the order of their OIDs. Loads one catalog at a time.
-fn all_sequences(scan: Scan<'_>) -> SqlResult<Vec<Sequence>> {
+fn all_sequences(scan: Scan<'_>, skip: Skip, reached: &Reached) -> SqlResult<Vec<Sequence>> {
+    let counters = counters(scan)?;
+    let sequences_in = |catalog: &Catalog| sequences_in(catalog, &counters, skip, reached);
     let first = Catalog::load(Timestamp::ZERO, scan)?;
     let mut sequences = sequences_in(&first);
     for database in first.databases().filter(|database| database.oid != BOOTSTRAP_DATABASE) {
@@ -126,8 +144,11 @@ fn with_scan<T>(storage: &dyn ReadStorage, work: impl FnOnce(Scan<'_>) -> T) -> 
     })
 }
 
-/// The stored counters of all sequences.
-fn counters(scan: Scan<'_>) -> SqlResult<HashMap<Oid, bytes::Bytes>> {
+fn counter_in(counters: &Counters, sequence: Oid, definition: &Definition) -> SqlResult<Counter> {
+    counters.get(&sequence).map_or(Ok(Counter::new(definition)), |stored| decode(stored))
+}
+
+fn counters(scan: Scan<'_>) -> SqlResult<Counters> {
     let found = scan(rows::common_prefix())?.into_iter();
     Ok(found.filter_map(|row| Some((rows::sequence_of(&row.key)?, row.value))).collect())
 }
@@ -148,9 +169,8 @@ pub fn reached_between(earlier: Scan<'_>, later: Scan<'_>) -> SqlResult<Reached>
 pub fn preview(scan: Scan<'_>, skip: Skip, reached: &Reached) -> SqlResult<Summary> {
     let counters = counters(scan)?;
     let mut summary = Summary::new(skip);
-    for sequence in all_sequences(scan)? {
-        let unused = Counter::new(&sequence.definition);
-        let counter = counters.get(&sequence.oid).map_or(Ok(unused), |stored| decode(stored));
+    for sequence in all_sequences(scan, skip, reached)? {
+        let counter = counter_in(&counters, sequence.oid, &sequence.definition);
         sequence.skip(counter, skip, reached, &mut summary)?;
     }
     Ok(summary)
@@ -173,10 +193,9 @@ pub fn wake(services: &Services) {
 /// Finishes the requested skip, if there is one. Several nodes may do so at the same time.
 pub async fn finish(services: &Arc<Services>, reached: &Reached) -> SqlResult<()> {
     let storage = &*services.storage;
-    if !Progress::read(storage, storage.watermark())?.is_some_and(|one| one.is_unfinished()) {
-        return Ok(());
-    }
-    let sequences = with_scan(storage, all_sequences)?;
+    let request = Progress::read(storage, storage.watermark())?;
+    let Some(request) = request.filter(Progress::is_unfinished) else { return Ok(()) };
+    let sequences = with_scan(storage, |scan| all_sequences(scan, request.skip, reached))?;
     loop {
         let make = |tau| next_batch(services, &sequences, reached, tau);
         let Progress { skip, next, summary } =

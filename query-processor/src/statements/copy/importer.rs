@@ -126,7 +126,7 @@ impl Importer {
         let mut defaults = Vec::new();
         for column in relation.live_columns() {
             if (uses_defaults || !numbers.contains(&column.number))
-                && let Some(bound) = expressions::default(&relation, column, &environment)?
+                && let Some(bound) = expressions::default(&relation, column, &*environment)?
             {
                 defaults.push((column.number as usize - 1, bound));
             }

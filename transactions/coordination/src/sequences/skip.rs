@@ -28,6 +28,8 @@ const LEAST_VALUES: i128 = 1_000;
 const LARGE_FACTOR: i128 = 100;
 /// How many blocks of a sequence's `CACHE` the lost commits are assumed to have reserved.
 const CACHED_BLOCKS: i128 = 64;
+/// A limit refuses this many values in a row. A check such as `id % 10 <> 0` is none.
+const REFUSED_RUN: usize = 16;
 
 /// The effect of a skip on one sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,12 +50,52 @@ fn share(room: i128, values: u64) -> i128 {
     least + (least as f64 * growth) as i128
 }
 
-/// Computes the skip of a sequence. `reached` is a position that it had in the lost commits.
-/// `refused` lists values at which its columns begin to refuse ids, in either direction.
+/// Finds the value from which on the columns of a sequence refuse its ids, by bisection. A condition
+/// says whether an id is accepted. One that refuses the very next id says nothing about a skip.
+pub fn first_refused(
+    counter: Counter,
+    definition: &Definition,
+    conditions: &[impl Fn(i64) -> bool],
+    reached: Option<i64>,
+    skip: Skip,
+) -> Option<i64> {
+    let definition = &Definition { cycle: false, ..*definition };
+    let (first, ..) = reserve(counter, definition, 1)?;
+    let conditions = Vec::from_iter(conditions.iter().filter(|accepts| accepts(first)));
+    let end = if definition.increment > 0 { definition.maximum } else { definition.minimum };
+    let increment = i128::from(definition.increment);
+    // Values are numbered from `first`, which is number 0.
+    let last = (i128::from(end) - i128::from(first)) / increment;
+    let value = |number: i128| (i128::from(first) + number * increment) as i64;
+    let is_refused = |from: i128| {
+        let mut run = (from..=last).take(REFUSED_RUN).map(value);
+        run.all(|id| conditions.iter().any(|accepts| !accepts(id)))
+    };
+    let bisect = |mut refused: i128| {
+        let mut accepted = 0;
+        while refused - accepted > 1 {
+            let middle = accepted.midpoint(refused);
+            *if is_refused(middle) { &mut refused } else { &mut accepted } = middle;
+        }
+        value(refused)
+    };
+    let mut refused = is_refused(last).then(|| bisect(last));
+    // The skip must not end in a gap, such as one between two partitions.
+    loop {
+        let skipped = advance(counter, definition, refused, reached, skip).values.into();
+        if !is_refused(skipped) {
+            return refused;
+        }
+        refused = Some(bisect(skipped));
+    }
+}
+
+/// Computes the skip of a sequence. `reached` is a position that it had in the lost commits, and
+/// `refused` the result of [`first_refused`].
 pub fn advance(
     counter: Counter,
     definition: &Definition,
-    refused: &[i128],
+    refused: Option<i64>,
     reached: Option<i64>,
     skip: Skip,
 ) -> Advance {
@@ -68,8 +110,9 @@ pub fn advance(
     let values_before = |from: i128, end: i128| (end - from + step - 1) / step;
 
     let last = if sign > 0 { definition.maximum } else { definition.minimum };
-    let ends = refused.iter().map(|value| sign * value).filter(|end| *end > start);
-    let room = values_before(start, ends.fold(sign * i128::from(last) + 1, i128::min));
+    let end = refused.map(|value| sign * i128::from(value)).filter(|end| *end > start);
+    let beyond_last = sign * i128::from(last) + 1;
+    let room = values_before(start, end.map_or(beyond_last, |end| end.min(beyond_last)));
     let usable = room * (SHARE_DIVISOR - 1) / SHARE_DIVISOR;
 
     let known = reached.map_or(0, |end| values_before(start, sign * i128::from(end)).max(0));
@@ -116,14 +159,19 @@ mod tests {
     }
 
     /// The next value after the skip of an unused sequence, and whether the skip was limited.
-    fn after(of: Definition, refused: &[i128], reached: Option<i64>, skip: Skip) -> (i64, bool) {
+    fn after(
+        of: Definition,
+        refused: Option<i64>,
+        reached: Option<i64>,
+        skip: Skip,
+    ) -> (i64, bool) {
         let advance = advance(Counter::new(&of), &of, refused, reached, skip);
         (next(advance.counter.unwrap_or(Counter::new(&of)), &of), advance.is_limited)
     }
 
     #[test]
     fn estimate_takes_a_sixteenth_of_the_room_at_most() {
-        let plain = |definition| after(definition, &[], None, ESTIMATE);
+        let plain = |definition| after(definition, None, None, ESTIMATE);
         assert_eq!(plain(definition(1, 1, i64::MAX)), (10_000_001, false));
         assert_eq!(plain(definition(-2, i64::MIN, -1)), (-20_000_001, false));
         assert_eq!(plain(definition(1, 1, 32_767)), (2_048, true));
@@ -132,15 +180,31 @@ mod tests {
         assert_eq!(plain(Definition { cycle: true, ..definition(1, 1, 160) }), (11, true));
         let cached = Definition { cache: 1_000_001, ..definition(1, 1, i64::MAX) };
         assert_eq!(plain(cached), (74_000_001, false));
-        let refused = [-5, 1, 1_601, 1 << 31];
-        assert_eq!(after(definition(1, 1, i64::MAX), &refused, None, ESTIMATE), (101, true));
+        assert_eq!(after(definition(1, 1, i64::MAX), Some(1_601), None, ESTIMATE), (101, true));
+    }
+
+    #[test]
+    fn bisection_finds_limits_and_gaps_but_not_single_refusals() {
+        let found = |increment, conditions: &[fn(i64) -> bool]| {
+            let of = Definition { start: 1, ..definition(increment, i64::MIN, i64::MAX) };
+            first_refused(Counter::new(&of), &of, conditions, None, ESTIMATE)
+        };
+        assert_eq!(found(1, &[]), None);
+        assert_eq!(found(1, &[|id| id < 9_000, |id| id < 500]), Some(500));
+        assert_eq!(found(1, &[|id| id < 2]), Some(2));
+        assert_eq!(found(-7, &[|id| id > -100]), Some(-104));
+        assert_eq!(found(i64::MAX - 1, &[|id| id < 2]), Some(i64::MAX));
+        assert_eq!(found(1, &[|id| id > 1_000, |id| id < 9_000]), Some(9_000));
+        assert_eq!(found(1, &[|id| id % 10 != 0, |id| id != 10_000_001]), None);
+        assert_eq!(found(1, &[|id| !(9_000_000..11_000_000).contains(&id)]), Some(9_000_000));
+        assert_eq!(found(1, &[|id| !(1_000..2_000).contains(&id)]), None);
     }
 
     #[test]
     fn later_restore_of_one_backup_skips_further() {
         let first_id = |maximum, hours: f64| {
             let skip = Skip::new(Cause::Restore, hours * 3_600.0, None).expect("an estimate");
-            after(definition(1, 1, maximum), &[], None, skip).0
+            after(definition(1, 1, maximum), None, None, skip).0
         };
         for maximum in [i32::MAX.into(), i64::MAX] {
             let gap = |earlier, later| first_id(maximum, later) - first_id(maximum, earlier);
@@ -156,11 +220,11 @@ mod tests {
     fn known_position_and_chosen_number_may_take_most_of_the_room() {
         let small = definition(1, 1, 1_600);
         let chosen = |values| Skip { values, is_estimate: false, ..ESTIMATE };
-        assert_eq!(after(small, &[], Some(801), ESTIMATE), (851, true));
-        assert_eq!(after(small, &[], Some(801), chosen(7)), (808, false));
-        assert_eq!(after(small, &[], Some(-4), chosen(7)), (8, false));
-        assert_eq!(after(small, &[], Some(i64::MAX), chosen(7)), (1_501, true));
-        assert_eq!(after(small, &[], None, chosen(9_999)), (1_501, true));
+        assert_eq!(after(small, None, Some(801), ESTIMATE), (851, true));
+        assert_eq!(after(small, None, Some(801), chosen(7)), (808, false));
+        assert_eq!(after(small, None, Some(-4), chosen(7)), (8, false));
+        assert_eq!(after(small, None, Some(i64::MAX), chosen(7)), (1_501, true));
+        assert_eq!(after(small, None, None, chosen(9_999)), (1_501, true));
     }
 
     #[test]
@@ -171,13 +235,14 @@ mod tests {
                 let definition = definition(1, start, i64::MAX);
                 let mut counter = Counter::new(&definition);
                 for _ in 0..skips {
-                    counter = advance(counter, &definition, &[], None, skip).counter.expect("room");
+                    counter =
+                        advance(counter, &definition, None, None, skip).counter.expect("room");
                 }
                 assert!(next(counter, &definition) < limit);
             }
         }
         let near = definition(1, (1 << 31) - 5, i64::MAX);
-        assert_eq!(after(near, &[], None, ESTIMATE), ((1 << 31) + 999_995, true));
+        assert_eq!(after(near, None, None, ESTIMATE), ((1 << 31) + 999_995, true));
     }
 
     #[test]
@@ -193,7 +258,7 @@ mod tests {
                 for round in 0..300 {
                     let skip = Skip { values: u64::MAX, is_estimate: round % 50 < 49, ..ESTIMATE };
                     let before = i128::from(next(counter, &definition));
-                    let advance = advance(counter, &definition, &[], reached, skip);
+                    let advance = advance(counter, &definition, None, reached, skip);
                     counter = advance.counter.unwrap_or(counter);
                     let moved = i128::from(next(counter, &definition)) - before;
                     assert_eq!(moved, i128::from(advance.values) * i128::from(increment));

@@ -13,7 +13,7 @@ use super::{catch_up, run, small};
 
 /// Each table's ids have another limit.
 #[rustfmt::skip]
-const TABLES: [(&str, &str); 35] = [
+const TABLES: [(&str, &str); 44] = [
     ("big", "(id bigserial primary key)"),
     ("tiny", "(id smallserial primary key)"),
     ("falling", "(id int generated always as identity (increment -70) primary key)"),
@@ -46,6 +46,16 @@ const TABLES: [(&str, &str); 35] = [
     ("invoiced", "(id text default nextval('invoiced_s') || '/27' check (id ~ '^[0-9]+/[0-9]{2}$'))"),
     ("lettered", "(id varchar(5) default translate(nextval('lettered_s')::text, '0', 'Z'))"),
     ("shifted", "(id int default nextval('shifted_s') << 12)"),
+    ("hexadecimal", "(id text default lpad(to_hex(nextval('hex_s')), 3, '0') primary key)"),
+    ("squared", "(id bigserial check (id * id < 81000000 and is_valid(id)))"),
+    ("branching", "(id serial, code varchar(5) generated always as (case when id > 0 then 'N' || id::text end) stored)"),
+    ("repeated", "(id bigserial, code varchar(5) default 'N' || currval('repeated_id_seq'))"),
+    ("floating", "(id real default nextval('floating_s') * 1000 + 1 primary key)"),
+    ("sliced", "(id bigserial) partition by range ((id / 1000))"),
+    // These have no limit, so their ids would repeat if the skip assumed one.
+    ("either", "(id bigserial, is_old bool default false, check (id < 150 or not is_old))"),
+    ("holed", "(id bigserial check (id <> 10000001 and (id < 500 or id > 600)))"),
+    ("halves", "(id bigserial) partition by range (id)"),
     ("grandparent", "(id bigserial primary key)"),
     ("parent", "(id bigserial primary key)"),
     ("parted", "(id bigserial primary key) partition by range (id)"),
@@ -74,10 +84,11 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
 async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
     let mut old = Server::start(small());
     let sequences = "narrow digits padded scaled typed joined filled dated trailing short \
-                     named path yearly matched invoiced lettered shifted";
+                     named path yearly matched invoiced lettered shifted hex floating";
     let create = |name| format!("create sequence {name}_s");
     let mut schema = Vec::from_iter(sequences.split(' ').map(create));
     schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
+    schema.push("create function is_valid(bigint) returns bool return true".into());
     schema.extend(TABLES.map(|(table, columns)| format!("create table {table} {columns}")));
     run(&old, &schema.join(";")).await;
     run(
@@ -87,6 +98,11 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
          create table grandchild (id smallint references link);
          create table low partition of parted for values from (1) to (50);
          create table high partition of parted for values from (50) to (9000);
+         create table slice partition of sliced for values from (0) to (9);
+         create table half partition of halves (check (id < 150)) for values from (1) to (150)
+             partition by range (id);
+         create table quarter partition of half for values from (1) to (150);
+         create table rest partition of halves default;
          insert into big default values",
     )
     .await;
@@ -99,7 +115,7 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let planned = global::run(&new, &["failover", "--dry-run"]).1;
     let report = global::failover(&new);
     let skipped = &report["skipped_ids"];
-    assert!(skipped["sequences"] == 35 && skipped["limited"].as_u64() >= Some(29), "{report}");
+    assert!(skipped["sequences"] == 44 && skipped["limited"].as_u64() >= Some(35), "{report}");
     assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
     assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
     let issued = use_ids(&new, 1).await;
@@ -108,6 +124,12 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let client = connect(&new).await;
     let is_small = "select (select max(id) from big) < 2^31, max(id) < 2^53 from striding";
     assert_eq!(rows(&client, is_small).await, ["t|t"]);
+    for table in ["modulo", "masked", "suffixed", "invoiced", "either", "holed", "halves"] {
+        let id = format!("select max(split_part(id::text, '/', 1)::int) > 10000000 from {table}");
+        assert_eq!(rows(&client, &id).await, ["t"], "{table}");
+    }
+    let codes = "select count(*) = count(distinct code) from coded";
+    assert_eq!(rows(&client, codes).await, ["t"]);
     let events = "select count(*) from sys.events where description like 'after a failover, %'";
     assert_eq!(rows(&client, events).await, ["1"]);
     command::assert_intact(&new);
