@@ -171,7 +171,7 @@ impl RuleFiles {
         state.copy.borrowed.retain(is_used);
         for (path, kind) in &paths {
             // `examine` reports a key file that cannot be read.
-            let _ = self.load_key_file(state, path, *kind, is_restored || is_edited);
+            let _ = self.load_key_file(state, path, *kind, is_reload, is_restored || is_edited);
         }
         Ok(())
     }
@@ -185,6 +185,7 @@ impl RuleFiles {
         state: &mut State,
         path: &Path,
         kind: KeyFile,
+        is_reload: bool,
         is_edited: bool,
     ) -> io::Result<()> {
         let (name, place, file) =
@@ -197,7 +198,7 @@ impl RuleFiles {
         if data_directory_of(&file).is_some_and(|owner| !is_same_folder(owner, &self.data_dir)) {
             state.copy.borrowed.insert(place.clone());
         }
-        let when = state.occasion(&file, false, is_edited);
+        let when = state.occasion(&file, is_reload, is_edited);
         let is_borrowed = state.is_shared() && state.copy.borrowed.contains(&place);
         let copy = &mut state.copy;
         let was_in_force = copy.record.text(&name).is_some_and(|old| copy.has_loaded(&place, old));
@@ -209,11 +210,11 @@ impl RuleFiles {
         Ok(())
     }
 
-    /// Loads a key file, and returns its text in force.
+    /// Reloads a key file, and returns its text in force.
     pub fn key_file(&self, state: &mut State, path: &Path) -> io::Result<String> {
         // The verifier may still ask for a file of the previous rules.
         let kind = *state.key_files.get(path).ok_or(io::ErrorKind::NotFound)?;
-        let loaded = self.load_key_file(state, path, kind, false);
+        let loaded = self.load_key_file(state, path, kind, true, false);
         match state.copy.record.text(&key_file_name(path)) {
             Some(text) => Ok(text.to_owned()),
             None => Err(loaded.err().unwrap_or_else(|| io::ErrorKind::NotFound.into())),

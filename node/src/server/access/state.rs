@@ -316,3 +316,26 @@ impl Standing {
         differences.chain(own_rules).chain(limits).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn standby_or_witness_passes_on_only_edited_rules() {
+        const RULES: &str = "host all all all trust\n";
+        for (rank, delivery, is_stored) in [
+            (Rank::Found, Delivery::Forwarded, false),
+            (Rank::Kept, Delivery::Forwarded, false),
+            (Rank::Edited(1), Delivery::Forwarded, true),
+            (Rank::Kept, Delivery::Committed, true),
+        ] {
+            let mut copy = Record::default();
+            copy.set(RULES_FILE, RULES, rank);
+            copy.revoke(b"issuer", b"serial");
+            let next = successor(&Record::default(), &copy, delivery).expect("a revocation");
+            assert_eq!(next.text(RULES_FILE), is_stored.then_some(RULES), "{rank:?} {delivery:?}");
+            assert!(next.has_revocations_of(&copy));
+        }
+    }
+}

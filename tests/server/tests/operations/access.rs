@@ -461,6 +461,28 @@ async fn edit_that_is_loaded_late_does_not_undo_a_later_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn older_draft_does_not_undo_a_key_file_that_is_moved_into_place() {
+    let site = Site::new();
+    let first = site.first_node(&[]).await;
+    let (clients, data) = (harden(&site, &first).await, first.data_directory());
+    let mut second = site.join(&first, &["--role", "gateway"]);
+    let leaked = fs::read_to_string(data.join("jwks.json")).expect("readable");
+    let prepared = site.path("new-keys");
+    succeed(&data, &["token", "--new-key", "--token-dir", text(&prepared)]);
+    assert_eq!(log_in(&second, "app", &clients.token).await, ADMITTED);
+    second.kill();
+    fs::write(second.data_directory().join("jwks.json"), format!("{leaked}\n")).expect("written");
+    assert_eq!(log_in(&first, "app", &clients.token).await, ADMITTED);
+    fs::rename(prepared.join("jwks.json"), data.join("jwks.json")).expect("moved");
+    assert_eq!(reload(&first).await, "t");
+    second.restart();
+    until_warned("was saved before the cluster's version", &second);
+    for node in [&first, &second] {
+        assert_ne!(log_in(node, "app", &clients.token).await, ADMITTED);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn revocation_ends_the_sessions_of_its_certificate_on_every_node() {
     let site = Site::new();
     let first = site.first_node(&[]).await;
