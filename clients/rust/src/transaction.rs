@@ -31,8 +31,8 @@ use crate::probe;
 use crate::routing::Access;
 
 /// Sent with the BEGIN of a transaction that writes. The setting is then `open` in this transaction,
-/// `committed` after its commit, and empty after its rollback. A savepoint would show the same, but
-/// forbids SET TRANSACTION and slows bulk loads down.
+/// `committed` after its commit, and empty after its rollback. The server refuses COMMIT while it is
+/// `open`. A savepoint would forbid SET TRANSACTION and slow bulk loads down.
 const MARK: &str = "SET quorate_client.transaction = 'committed'; \
     SET LOCAL quorate_client.transaction = 'open'";
 /// The statement that runs just before COMMIT, to read and clear the [`MARK`], fetch the transaction

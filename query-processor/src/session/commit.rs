@@ -4,7 +4,7 @@
 use std::pin::pin;
 
 use protocol::key::is_temporary;
-use types::{SqlResult, sqlstate};
+use types::{SqlError, SqlResult, sqlstate};
 
 use crate::execution::audit::Outcome;
 use crate::execution::session_cell::SessionCell;
@@ -18,6 +18,7 @@ use crate::session::commit_stages::try_commit;
 use crate::session::ddl::collectable_prefixes;
 use crate::session::local_commit::LocalCommit;
 use crate::session::stale_reads::{must_reach_all_nodes, reach_all_nodes};
+use crate::settings::Settings;
 use crate::statistics::activity::LiveSession;
 use crate::statistics::database::Counter;
 use crate::transaction::state::TransactionState;
@@ -79,7 +80,7 @@ fn end_transaction(session: &mut Session, block: Option<&Block>, committed: bool
 /// thread.
 pub async fn commit(session: &mut Session) -> SqlResult<()> {
     let growth = CommitGrowth::of(session);
-    if let Err(error) = growth.admit(session) {
+    if let Err(error) = check_driver_is_done(session).and_then(|()| growth.admit(session)) {
         growth.settle(session, false);
         roll_back(session);
         return Err(error);
@@ -120,6 +121,19 @@ pub async fn commit(session: &mut Session) -> SqlResult<()> {
         }
     }
     result
+}
+
+/// A driver that retries a transaction must know whether it has committed, so only the driver may
+/// commit it. It keeps a setting at `open` while the application's code runs.
+fn check_driver_is_done(session: &Session) -> SqlResult<()> {
+    let is_open = |settings: &Settings| settings.get("quorate_client.transaction") == Some("open");
+    if session.block.is_explicit() && session.cell.with_settings(is_open) {
+        let message = "cannot commit inside the body of a driver's transaction";
+        return Err(SqlError::new(sqlstate::INVALID_TRANSACTION_TERMINATION, message)
+            .detail("The transaction is rolled back.")
+            .hint("Remove COMMIT from the body. The driver commits when the body returns."));
+    }
+    Ok(())
 }
 
 /// Updates non-transactional state after a transaction with DDL has committed. Saves the

@@ -22,15 +22,15 @@ from nodes import GlobalDatabase, Node, free_port, run, url, wait_for
 Connection = psycopg.Connection[Any]
 INSERT = "INSERT INTO t VALUES (1)"
 CONFLICT = "DO $$ BEGIN RAISE serialization_failure; END $$"
-# What a body runs after one INSERT, and how many rows that commits.
+# What a body runs after one INSERT.
 ENDINGS = [
-    ("COMMIT", 1),
-    (f"COMMIT; {CONFLICT}", 1),
-    (f"COMMIT AND CHAIN; {INSERT}", 1),
-    (f"COMMIT AND CHAIN; {CONFLICT}", 1),
-    (f"END; BEGIN; {CONFLICT}", 1),
-    (f"ROLLBACK AND CHAIN; {INSERT}", 0),
-    (f"ROLLBACK; BEGIN; {INSERT}", 0),
+    "COMMIT",
+    f"COMMIT; {CONFLICT}",
+    "COMMIT; SELECT pg_terminate_backend(pg_backend_pid())",
+    f"COMMIT AND CHAIN; {INSERT}",
+    f"END; BEGIN; {CONFLICT}",
+    f"ROLLBACK AND CHAIN; {INSERT}",
+    f"ROLLBACK; BEGIN; {INSERT}",
 ]
 
 
@@ -150,13 +150,11 @@ def test_a_failed_body_commits_nothing(
     assert count(pool) == 0
 
 
-@pytest.mark.parametrize(("sql", "committed"), ENDINGS)
-def test_a_body_that_has_ended_its_transaction_does_not_run_again(
-    pool: quorate.Pool, sql: str, committed: int
-) -> None:
+@pytest.mark.parametrize("sql", ENDINGS)
+def test_a_body_that_has_ended_its_transaction_does_not_run_again(pool: quorate.Pool, sql: str) -> None:
     with pytest.raises(psycopg.ProgrammingError, match="must not run COMMIT"):
         pool.transaction(lambda connection: connection.execute(f"{INSERT}; {sql}".encode()))
-    assert count(pool) == committed
+    assert count(pool) == 0
     with pytest.raises(errors.DivisionByZero):
         pool.transaction(value("SELECT 1 / 0"))
 
@@ -169,12 +167,12 @@ def test_a_recipe_does_not_run_such_a_body_again(
         "jdbc": ["java", "EndedBodies", f"jdbc:postgresql://{node.sql_addr}/postgres?user=admin"],
         "node": ["node", f"{Path(__file__).parent}/ended_bodies.js", url([node])],
     }[recipe]
-    bodies = [f"{INSERT}; {sql}" for sql, _ in ENDINGS]
+    bodies = [f"{INSERT}; {sql}" for sql in ENDINGS]
     done = subprocess.run(
         [*command, *bodies, "SELECT 1 / 0", INSERT], capture_output=True, text=True
     )
     assert done.stdout.split() == ["ended"] * len(ENDINGS) + ["failed", "committed"], done.stderr
-    assert count(pool) == sum(committed for _, committed in ENDINGS) + 1
+    assert count(pool) == 1
 
 
 def test_a_body_can_set_its_isolation_and_use_savepoints(pool: quorate.Pool) -> None:

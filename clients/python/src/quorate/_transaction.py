@@ -2,7 +2,7 @@
 
 A transaction that writes begins with two values for one setting, so the server shows what the body
 has done: it is "open" in this transaction, "committed" after its commit, and empty after its
-rollback.
+rollback. The server refuses COMMIT while it is "open".
 """
 
 from collections.abc import Iterator

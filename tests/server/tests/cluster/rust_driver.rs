@@ -147,21 +147,21 @@ async fn driver_retries_a_refused_transaction_after_growing_pauses() {
 async fn driver_does_not_repeat_a_body_that_has_ended_its_transaction() {
     let server = server_with_table().await;
     let pool = Pool::connect(config(server.sql_address())).await.unwrap();
-    for (ending, committed) in [
-        ("rollback", 0),
-        ("commit", 1),
-        ("commit; do $$ begin raise serialization_failure; end $$", 2),
-        ("rollback and chain; insert into t values (2)", 2),
-        ("rollback; begin; insert into t values (2)", 2),
-        ("commit and chain; insert into t values (2)", 3),
-        ("commit; begin; insert into t values (2)", 4),
-        ("commit and chain; do $$ begin raise serialization_failure; end $$", 5),
-        ("end; begin; do $$ begin raise serialization_failure; end $$", 6),
+    for ending in [
+        "rollback",
+        "commit",
+        "commit; do $$ begin raise serialization_failure; end $$",
+        "commit; select pg_terminate_backend(pg_backend_pid())",
+        "rollback and chain; insert into t values (2)",
+        "rollback; begin; insert into t values (2)",
+        "commit and chain; insert into t values (2)",
+        "commit; begin; insert into t values (2)",
+        "end; begin; do $$ begin raise serialization_failure; end $$",
     ] {
         let sql = &format!("insert into t values (1); {ending}");
         let outcome = pool.transaction(|tx| async move { Ok(tx.batch_execute(sql).await?) }).await;
         std::assert_matches!(outcome, Err(Error::TransactionEnded));
-        assert_eq!(count(&pool).await, committed);
+        assert_eq!(count(&pool).await, 0, "{ending}");
     }
     let sql = "set transaction isolation level serializable; savepoint s; rollback to s";
     pool.transaction(|tx| async move { Ok(tx.batch_execute(sql).await?) }).await.unwrap();
