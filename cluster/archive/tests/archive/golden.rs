@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use archive::{Archive, Key, Location, Parent, Target, WallTime};
+use archive::{Archive, Key, Location, Parent, PinKind, Target, WallTime};
 
 use crate::database::{Database, SECOND, START, pairs};
 
@@ -45,6 +45,29 @@ fn archives_of_format_1_stay_readable() {
             assert_eq!(image.row(&key), Ok(Some(row)));
         }
     }
+}
+
+/// The cluster that writes the archive may still run, and reads no later format.
+#[test]
+fn pins_leave_an_archive_of_format_1_in_that_format() {
+    const FORMAT_OFFSET: usize = 8;
+    let copy = tempfile::tempdir().expect("a temporary directory");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/format-1/.");
+    let copied = std::process::Command::new("cp").arg("-r").arg(sample).arg(copy.path()).status();
+    assert!(copied.expect("cp runs").success());
+    let store = Location::Directory(copy.path().to_owned()).connect().expect("a directory");
+    let archive = Archive::open(store, None, None).expect("opens");
+    let edits = || std::fs::read_dir(copy.path().join("edits")).expect("readable");
+    let before = edits().count();
+    for kind in [PinKind::Restore, PinKind::Clone] {
+        archive.pin(kind.name(), kind, START.plus_nanos(12 * SECOND)).expect("pinned");
+    }
+    assert_eq!(edits().count(), before + 2);
+    for edit in edits() {
+        let frame = std::fs::read(edit.expect("listed").path()).expect("readable");
+        assert_eq!(frame[FORMAT_OFFSET], 1);
+    }
+    assert!(!copy.path().join("pins").exists());
 }
 
 /// The sample has frames of formats 1 and 2 under its first key, and of format 3 under the secrets
