@@ -38,8 +38,8 @@ pub fn text_body_path(catalog: &Catalog, routine: &Routine) -> Vec<Oid> {
 }
 
 /// Whether a name in the routine's text body may resolve to the function or operator `object`. It
-/// may if the body used its function when it was created, if no other operator on the path has its name, or if
-/// its owner has the privileges of the routine's owner or of its own schema's owner.
+/// may if the body used its function when it was created, if no other operator on the path has its
+/// name, or if its owner has the privileges of the routine's owner or of its own schema's owner.
 pub fn text_body_trusts(catalog: &Catalog, routine: &Routine, object: Oid) -> bool {
     let of_operator = catalog.operator(object).map(|one| (one.function, one.owner, one.schema));
     let of_routine = || catalog.routine(object).map(|one| (one.oid, one.owner, one.schema));
