@@ -45,6 +45,7 @@ struct Effects {
     notices: usize,
     drawn: DrawnValues,
     descriptor_changes: u64,
+    final_effects: u64,
 }
 
 pub struct Mark {
@@ -97,18 +98,20 @@ impl Mark {
             notices: cell.notices.mark(),
             drawn: cell.drawn_values(),
             descriptor_changes: cell.large_objects.changes(),
+            final_effects: cell.final_effects(),
         };
         Mark { effects: Some(effects), ..Mark::of(environment) }
     }
 
     /// Whether a restart can undo what has happened since the mark. It cannot take back rows that were
-    /// committed ahead, the release of an advisory lock, or the use of a large object's descriptor.
+    /// committed ahead, or some [effects of functions](super::effects).
     pub fn is_repeatable(&self, environment: &StatementEnvironment) -> bool {
         let cell = &environment.session;
         self.effects.as_ref().zip(self.writes).is_some_and(|(effects, writes)| {
             !environment.transaction.has_committed_ahead_since(writes)
                 && cell.advisory_counts.taken_since(&effects.advisory_locks).is_some()
                 && cell.large_objects.changes() == effects.descriptor_changes
+                && cell.final_effects() == effects.final_effects
         })
     }
 
@@ -136,8 +139,13 @@ impl Mark {
             return Err(not_repeatable());
         }
         self.undo(cell, &transaction.state, Some(transaction));
-        if let Some(Effects { advisory_locks, notices, drawn, descriptor_changes: _ }) =
-            &self.effects
+        if let Some(Effects {
+            advisory_locks,
+            notices,
+            drawn,
+            descriptor_changes: _,
+            final_effects: _,
+        }) = &self.effects
         {
             for (key, is_shared) in
                 cell.advisory_counts.taken_since(advisory_locks).iter().flatten()

@@ -10,6 +10,7 @@ pub(crate) mod custom_plans;
 mod damaged_rows;
 pub(crate) mod ddl;
 mod diagnosis_views;
+mod effects;
 pub(crate) mod environment;
 pub(crate) mod explain;
 pub(crate) mod expression_statistics;

@@ -169,6 +169,8 @@ pub struct SessionCell {
     /// Whether the running statements may be retried automatically. They must not be retried once
     /// they have had a non-transactional effect.
     may_retry: AtomicBool,
+    /// Counts the calls of functions that [must not act twice](functions::Effect::Final).
+    final_effects: AtomicU64,
     pub(super) reported_snapshot: Mutex<Option<ReportedSnapshot>>,
     /// A copy of the setting, which the session's transactions read without the lock.
     transaction_timeout: Arc<AtomicU64>,
@@ -237,6 +239,7 @@ impl SessionCell {
             open_loops: OpenLoops::default(),
             cursor_uses: AtomicU64::new(0),
             may_retry: AtomicBool::new(false),
+            final_effects: AtomicU64::new(0),
             reported_snapshot: Mutex::new(None),
             transaction_timeout: Arc::default(),
             locks: OnceLock::new(),
@@ -357,6 +360,14 @@ impl SessionCell {
 
     pub fn may_retry(&self) -> bool {
         self.may_retry.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn final_effects(&self) -> u64 {
+        self.final_effects.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_final_effect(&self) {
+        self.final_effects.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn set_may_retry(&self, may_retry: bool) {

@@ -22,7 +22,6 @@ use crate::execution::ddl::job_view;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::large_objects::store::Store;
 use crate::execution::lock_wait::LockWait;
-use crate::execution::locking::collection;
 use crate::execution::locking::views::{listed_locks, lock_blockers, lock_of_reader};
 use crate::execution::peers::{list_sessions, signal_session};
 use crate::execution::sequences::{
@@ -160,7 +159,6 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn set_value(&self, sequence: Oid, value: i64, is_called: bool) -> SqlResult<()> {
-        collection::stop(self)?;
         set_sequence_value(self, sequence, value, is_called)?;
         if is_called {
             self.session.sequence_used(sequence, value);
@@ -177,17 +175,14 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn cancel_session(&self, process_id: i32) -> SqlResult<bool> {
-        collection::stop(self)?;
         signal_session(self, process_id, Signal::Cancel)
     }
 
     fn terminate_session(&self, process_id: i32) -> SqlResult<bool> {
-        collection::stop(self)?;
         signal_session(self, process_id, Signal::Terminate)
     }
 
     fn advisory_lock(&self, request: AdvisoryRequest) -> SqlResult<bool> {
-        collection::stop(self)?;
         let wanted = advisory_request(self, request.key, request.is_shared);
         let locks = &self.services.shared.locks;
         if request.waits {
@@ -209,9 +204,7 @@ impl SystemContext for StatementEnvironment {
         };
         if taken {
             if !request.for_transaction {
-                self.session.set_may_retry(false);
                 self.session.advisory_counts.add((request.key, request.is_shared), 1);
-                self.transaction.state.early_writes.count_write();
             }
             self.transaction.advisory_locked(held);
             self.session.resources.advisory_locked(request.for_transaction);
@@ -220,23 +213,14 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn advisory_unlock(&self, key: AdvisoryKey, is_shared: bool) -> SqlResult<bool> {
-        collection::stop(self)?;
-        // A restart could not undo this.
-        self.transaction.do_not_wait();
         let was_held =
             self.services.shared.locks.release_one(&advisory_request(self, key, is_shared));
         self.session.resources.advisory_unlocked(was_held.into());
         self.session.advisory_counts.add((key, is_shared), -i64::from(was_held));
-        self.transaction.state.early_writes.count_write();
         Ok(was_held)
     }
 
     fn advisory_unlock_all(&self) {
-        if collection::stop(self).is_err() {
-            // The statement will fail or run again.
-            return;
-        }
-        self.transaction.do_not_wait();
         self.services.shared.locks.release_session(self.interrupts.process_id());
         self.session.resources.advisory_unlocked(usize::MAX);
         self.session.advisory_counts.note_unlock_all();
@@ -284,7 +268,6 @@ impl SystemContext for StatementEnvironment {
     }
 
     fn wait_for_job(&self, job: i64, raises: bool) -> SqlResult<bool> {
-        collection::stop(self)?;
         job_view::wait_for_job(self, Oid::try_from(job).unwrap_or_default(), raises)
     }
 

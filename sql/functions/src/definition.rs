@@ -66,6 +66,14 @@ pub enum FunctionBody {
     },
 }
 
+/// The [`Volatility`] of a built-in function, which makes a volatile one declare its effect.
+#[derive(Clone, Copy)]
+pub(crate) enum RowVolatility {
+    Immutable,
+    Stable,
+    Volatile(crate::Effect),
+}
+
 /// A built-in [`FunctionDef`] as it is written in the static function tables. Unlike `FunctionDef`,
 /// it has no destructor, so constants can use struct update syntax.
 pub(crate) struct FunctionRow {
@@ -79,7 +87,7 @@ pub(crate) struct FunctionRow {
     pub columns: &'static [(&'static str, Oid)],
     pub kind: FunctionKind,
     pub strict: bool,
-    pub volatility: Volatility,
+    pub volatility: RowVolatility,
     pub body: FunctionBody,
 }
 
@@ -99,7 +107,11 @@ impl FunctionRow {
             aggregate: None,
             kind: self.kind,
             strict: self.strict,
-            volatility: self.volatility,
+            volatility: match self.volatility {
+                RowVolatility::Immutable => Volatility::Immutable,
+                RowVolatility::Stable => Volatility::Stable,
+                RowVolatility::Volatile(_) => Volatility::Volatile,
+            },
             body: self.body,
         }
     }

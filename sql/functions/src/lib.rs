@@ -11,6 +11,7 @@ pub mod coercion;
 pub mod collations;
 pub mod context;
 pub mod definition;
+mod effect;
 pub mod extensions;
 pub mod input_output;
 pub mod inverted;
@@ -35,6 +36,7 @@ pub use definition::{
     Accumulator, AggregateDef, CastContext, CastDef, CastMethod, FunctionBody, FunctionDef,
     FunctionKind, FunctionRef, OperatorDef, ScalarFn, Volatility,
 };
+pub use effect::Effect;
 pub use invoke::invoke;
 pub use resolve::{
     ArgumentSource, Call, Resolution, ResolveError, ResolvedFunction, ResolvedOperator,

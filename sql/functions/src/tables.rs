@@ -6,7 +6,10 @@ use std::sync::OnceLock;
 
 use types::Oid;
 
-use crate::definition::{CastDef, FunctionDef, FunctionRow, OperatorDef};
+use crate::definition::{
+    CastDef, FunctionBody, FunctionDef, FunctionRow, OperatorDef, RowVolatility,
+};
+use crate::effect::Effect;
 use crate::static_tables::{BuildOnce, StaticTable};
 mod aggregate_rows;
 mod arithmetic_rows;
@@ -158,6 +161,23 @@ pub fn all_functions() -> impl Iterator<Item = &'static FunctionDef> {
         FUNCTION_TABLES.iter().flat_map(|table| table.iter()).map(FunctionRow::definition).collect()
     });
     FUNCTIONS.iter()
+}
+
+/// The effect of the built-in functions with this name.
+pub fn effect_of(name: &str) -> Effect {
+    static EFFECTS: StaticTable<HashMap<&str, Effect>> = StaticTable::new(|| {
+        let mut effects = HashMap::new();
+        for row in FUNCTION_TABLES.iter().copied().flatten() {
+            let RowVolatility::Volatile(effect) = row.volatility else { continue };
+            // The session applies an effect when it is asked to run a function by its name.
+            let is_applied = matches!(row.body, FunctionBody::Catalog | FunctionBody::CatalogSet);
+            debug_assert!(is_applied || effect == Effect::None, "{}", row.name);
+            let overloaded = effects.insert(row.name, effect);
+            debug_assert!(overloaded.is_none_or(|other| other == effect), "{}", row.name);
+        }
+        effects
+    });
+    EFFECTS.get(name).copied().unwrap_or(Effect::None)
 }
 
 /// All built-in rows of `pg_operator`.

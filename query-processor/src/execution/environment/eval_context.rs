@@ -9,6 +9,7 @@ use functions::EvalContext;
 use functions::context::{BoundType, Formats};
 use types::{Datum, Oid, Row, SqlError, SqlResult, sqlstate};
 
+use crate::execution::effects;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::identity;
 use crate::execution::identity::set_in_function;
@@ -146,20 +147,24 @@ impl EvalContext for StatementEnvironment {
             self.transaction.fix_snapshot();
             return Ok(Datum::text(snapshot_name(self.snapshot())));
         }
-        if large_objects::calls::implements(name) {
-            return large_objects::calls::call(self, name, arguments);
-        }
-        if replay::implements(name) {
-            return replay::call(self, name, arguments);
-        }
-        feed::calls::call(self, name, arguments)
-            .unwrap_or_else(|| catalog::call_function(&self.catalog, self, name, arguments))
+        effects::call(self, (name, arguments), || {
+            if large_objects::calls::implements(name) {
+                return large_objects::calls::call(self, name, arguments);
+            }
+            if replay::implements(name) {
+                return replay::call(self, name, arguments);
+            }
+            feed::calls::call(self, name, arguments)
+                .unwrap_or_else(|| catalog::call_function(&self.catalog, self, name, arguments))
+        })
     }
 
     fn catalog_set_function(&self, name: &str, arguments: &[Datum]) -> SqlResult<Vec<Row>> {
         note(|reads| reads.whole_catalog = true);
-        feed::calls::call_set(self, name, arguments)
-            .unwrap_or_else(|| catalog::call_set_function(&self.catalog, self, name, arguments))
+        effects::call_set(self, (name, arguments), || {
+            feed::calls::call_set(self, name, arguments)
+                .unwrap_or_else(|| catalog::call_set_function(&self.catalog, self, name, arguments))
+        })
     }
 
     fn query(&self, sql: &str) -> SqlResult<(Vec<Oid>, Vec<Row>)> {

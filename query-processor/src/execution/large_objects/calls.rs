@@ -30,9 +30,6 @@ pub fn call(
     arguments: &[Datum],
 ) -> SqlResult<Datum> {
     use Datum::{Bytea, Int4, Int8};
-    // A restart cannot undo the use of a descriptor.
-    crate::execution::locking::collection::stop(environment)?;
-    environment.transaction.do_not_wait();
     let call = Call { environment, store: Store::new(environment), name };
     let descriptors = &environment.session.large_objects;
     Ok(match (name, arguments) {

@@ -13,7 +13,6 @@ use super::plugin::{Options, Record, invalid};
 use crate::errors;
 use crate::execution::audit::audited;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::collection;
 use crate::logical::slots::{self, Consumer, HeldSlot};
 use crate::services::interruptible::block_on;
 
@@ -79,9 +78,6 @@ fn begin<'a>(
     let Some(Datum::Text(name)) = arguments.first() else {
         return Err(SqlError::new(sqlstate::NULL_VALUE_NOT_ALLOWED, "slot name must not be null"));
     };
-    // A second run of the statement would not see the changes that the first has consumed.
-    environment.session.set_may_retry(false);
-    collection::stop(environment)?;
     let (process_id, database) =
         (environment.interrupts.process_id(), environment.session.database_oid());
     Ok((Consumer { process_id, database }, name))

@@ -20,7 +20,6 @@ use types::{Datum, Oid, SqlError, SqlResult, sqlstate};
 use super::plugin::invalid;
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
-use crate::execution::locking::collection;
 use crate::logical::slots::lineage;
 use crate::services::commit::check_size;
 use crate::services::{Services, interruptible};
@@ -103,7 +102,7 @@ pub fn emit(environment: &StatementEnvironment, arguments: &[Datum]) -> SqlResul
         true => {
             message.write(&environment.transaction).map(|()| environment.transaction.tau_start())
         }
-        false => collection::stop(environment).and_then(|()| message.commit_alone(services)),
+        false => message.commit_alone(services),
     };
     Ok(Datum::Unsigned(lsn::end(lineage(services)?.present(tau?)).0))
 }

@@ -48,7 +48,6 @@ use self::rows::{Mark, Record};
 use crate::errors;
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::expressions::describe_key;
-use crate::execution::locking::collection;
 use crate::execution::sequences::advance_sequence;
 use crate::logical::slots::lineage;
 use crate::settings::Settings;
@@ -69,7 +68,6 @@ pub fn call(
 ) -> SqlResult<Datum> {
     use Datum::{Array, Bool, Int8, Oid, Text, Uuid};
     check_allowed(environment)?;
-    collection::stop(environment)?;
     match (name, arguments) {
         ("replay_is_due", [Int8(fork), Uuid(commit)]) => {
             failover_at(environment, *fork)?;

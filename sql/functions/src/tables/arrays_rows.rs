@@ -6,6 +6,7 @@ use crate::bodies::arrays as bodies;
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionKind;
 use crate::definition::FunctionRow;
+use crate::effect::Effect;
 use crate::tables::row::{I, LAX, S, STRICT, V, row};
 
 #[rustfmt::skip]
@@ -36,7 +37,7 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(3278, "array_position", &[ANYCOMPATIBLEARRAY, ANYCOMPATIBLE, INT4], INT4, LAX, I, Scalar(bodies::array_position_start)),
     row(3279, "array_positions", &[ANYCOMPATIBLEARRAY, ANYCOMPATIBLE], INT4_ARRAY, LAX, I, Scalar(bodies::array_positions)),
     row(6172, "trim_array", &[ANYARRAY, INT4], ANYARRAY, STRICT, I, Scalar(bodies::trim_array)),
-    row(6215, "array_shuffle", &[ANYARRAY], ANYARRAY, STRICT, V, Scalar(bodies::array_shuffle)),
-    row(6216, "array_sample", &[ANYARRAY, INT4], ANYARRAY, STRICT, V, Scalar(bodies::array_sample)),
+    row(6215, "array_shuffle", &[ANYARRAY], ANYARRAY, STRICT, V(Effect::None), Scalar(bodies::array_shuffle)),
+    row(6216, "array_sample", &[ANYARRAY, INT4], ANYARRAY, STRICT, V(Effect::None), Scalar(bodies::array_sample)),
     FunctionRow { columns: &[("x", ANYELEMENT), ("n", INT4)], kind: FunctionKind::SetReturning, ..row(13208, "_pg_expandarray", &[ANYARRAY], RECORD, STRICT, I, Set(bodies::pg_expandarray)) },
 ];

@@ -5,11 +5,12 @@ use types::oid::*;
 use crate::bodies::datetimes as bodies;
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionRow;
+use crate::effect::Effect;
 use crate::tables::row::{I, LAX, S, STRICT, V, row};
 
 #[rustfmt::skip]
 pub(super) static ROWS: &[FunctionRow] = &[
-    row(274, "timeofday", &[], TEXT, STRICT, V, Scalar(bodies::timeofday)),
+    row(274, "timeofday", &[], TEXT, STRICT, V(Effect::None), Scalar(bodies::timeofday)),
     row(1026, "timezone", &[INTERVAL, TIMESTAMPTZ], TIMESTAMP, STRICT, I, Scalar(bodies::timestamptz_izone)),
     row(1140, "date_mi", &[DATE, DATE], INT4, STRICT, I, Scalar(bodies::date_mi)),
     row(1141, "date_pli", &[DATE, INT4], DATE, STRICT, I, Scalar(bodies::date_pli)),
@@ -105,7 +106,7 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(2550, "integer_pl_date", &[INT4, DATE], DATE, STRICT, I, Scalar(bodies::integer_pl_date)),
     row(2647, "transaction_timestamp", &[], TIMESTAMPTZ, STRICT, S, Scalar(bodies::now)),
     row(2648, "statement_timestamp", &[], TIMESTAMPTZ, STRICT, S, Scalar(bodies::statement_timestamp)),
-    row(2649, "clock_timestamp", &[], TIMESTAMPTZ, STRICT, V, Scalar(bodies::clock_timestamp)),
+    row(2649, "clock_timestamp", &[], TIMESTAMPTZ, STRICT, V(Effect::None), Scalar(bodies::clock_timestamp)),
     row(2711, "justify_interval", &[INTERVAL], INTERVAL, STRICT, I, Scalar(bodies::interval_justify_interval)),
     FunctionRow { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3461, "make_timestamp", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMP, STRICT, I, Scalar(bodies::make_timestamp)) },
     FunctionRow { argument_names: &["year", "month", "mday", "hour", "min", "sec"], ..row(3462, "make_timestamptz", &[INT4, INT4, INT4, INT4, INT4, FLOAT8], TIMESTAMPTZ, STRICT, S, Scalar(bodies::make_timestamptz)) },

@@ -5,6 +5,7 @@ use types::oid::*;
 use crate::bodies::mathematics as bodies;
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionRow;
+use crate::effect::Effect;
 use crate::tables::row::{I, STRICT, V, row};
 
 #[rustfmt::skip]
@@ -30,8 +31,8 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(1368, "power", &[FLOAT8, FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dpow)),
     row(1376, "factorial", &[INT8], NUMERIC, STRICT, I, Scalar(bodies::numeric_fac)),
     row(1481, "log10", &[NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_log10)),
-    row(1598, "random", &[], FLOAT8, STRICT, V, Scalar(bodies::drandom)),
-    row(1599, "setseed", &[FLOAT8], VOID, STRICT, V, Scalar(bodies::setseed)),
+    row(1598, "random", &[], FLOAT8, STRICT, V(Effect::None), Scalar(bodies::drandom)),
+    row(1599, "setseed", &[FLOAT8], VOID, STRICT, V(Effect::None), Scalar(bodies::setseed)),
     row(1600, "asin", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dasin)),
     row(1601, "acos", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::dacos)),
     row(1602, "atan", &[FLOAT8], FLOAT8, STRICT, I, Scalar(bodies::datan)),
@@ -112,5 +113,5 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(5043, "trim_scale", &[NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_trim_scale)),
     row(5048, "gcd", &[NUMERIC, NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_gcd)),
     row(5049, "lcm", &[NUMERIC, NUMERIC], NUMERIC, STRICT, I, Scalar(bodies::numeric_lcm)),
-    FunctionRow { argument_names: &["mean", "stddev"], defaults: &["0", "1"], ..row(6212, "random_normal", &[FLOAT8, FLOAT8], FLOAT8, STRICT, V, Scalar(bodies::random_normal)) },
+    FunctionRow { argument_names: &["mean", "stddev"], defaults: &["0", "1"], ..row(6212, "random_normal", &[FLOAT8, FLOAT8], FLOAT8, STRICT, V(Effect::None), Scalar(bodies::random_normal)) },
 ];

@@ -8,6 +8,7 @@ use types::oid::*;
 use crate::bodies::{aggregates, json_records, json_values, newer as bodies, system};
 use crate::definition::FunctionBody::*;
 use crate::definition::{FunctionKind, FunctionRow};
+use crate::effect::Effect;
 use crate::tables::row::{I, LAX, S, STRICT, V, row};
 
 #[rustfmt::skip]
@@ -26,14 +27,14 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(15921, "unicode_assigned", &[TEXT], BOOL, STRICT, I, Scalar(bodies::unicode_assigned)),
     row(15922, "uuid_extract_version", &[UUID], INT2, STRICT, I, Scalar(bodies::uuid_extract_version)),
     row(15923, "uuid_extract_timestamp", &[UUID], TIMESTAMPTZ, STRICT, I, Scalar(bodies::uuid_extract_timestamp)),
-    row(15924, "uuidv4", &[], UUID, STRICT, V, Scalar(system::gen_random_uuid)),
-    FunctionRow { argument_names: &["shift"], ..row(15925, "uuidv7", &[INTERVAL], UUID, STRICT, V, Scalar(system::uuidv7)) },
+    row(15924, "uuidv4", &[], UUID, STRICT, V(Effect::None), Scalar(system::gen_random_uuid)),
+    FunctionRow { argument_names: &["shift"], ..row(15925, "uuidv7", &[INTERVAL], UUID, STRICT, V(Effect::None), Scalar(system::uuidv7)) },
     row(15926, "timezone", &[TIMESTAMPTZ], TIMESTAMP, STRICT, S, Scalar(bodies::at_local)),
     row(15927, "timezone", &[TIMESTAMP], TIMESTAMPTZ, STRICT, S, Scalar(bodies::at_local)),
     row(15928, "timezone", &[TIMETZ], TIMETZ, STRICT, S, Scalar(bodies::at_local)),
-    FunctionRow { argument_names: &["min", "max"], ..row(15929, "random", &[INT4, INT4], INT4, STRICT, V, Scalar(bodies::random_integer)) },
-    FunctionRow { argument_names: &["min", "max"], ..row(15930, "random", &[INT8, INT8], INT8, STRICT, V, Scalar(bodies::random_integer)) },
-    FunctionRow { argument_names: &["min", "max"], ..row(15931, "random", &[NUMERIC, NUMERIC], NUMERIC, STRICT, V, Scalar(bodies::random_numeric)) },
+    FunctionRow { argument_names: &["min", "max"], ..row(15929, "random", &[INT4, INT4], INT4, STRICT, V(Effect::None), Scalar(bodies::random_integer)) },
+    FunctionRow { argument_names: &["min", "max"], ..row(15930, "random", &[INT8, INT8], INT8, STRICT, V(Effect::None), Scalar(bodies::random_integer)) },
+    FunctionRow { argument_names: &["min", "max"], ..row(15931, "random", &[NUMERIC, NUMERIC], NUMERIC, STRICT, V(Effect::None), Scalar(bodies::random_numeric)) },
     row(15932, "array_reverse", &[ANYARRAY], ANYARRAY, STRICT, I, Scalar(bodies::array_reverse)),
     row(15933, "array_sort", &[ANYARRAY], ANYARRAY, STRICT, I, Scalar(bodies::array_sort)),
     FunctionRow { argument_names: &["array", "descending"], ..row(15934, "array_sort", &[ANYARRAY, BOOL], ANYARRAY, STRICT, I, Scalar(bodies::array_sort)) },

@@ -2,11 +2,9 @@
 
 use types::Oid;
 
-use crate::definition::{FunctionBody, FunctionKind, FunctionRow, Volatility};
+pub(super) use crate::definition::RowVolatility::{Immutable as I, Stable as S, Volatile as V};
+use crate::definition::{FunctionBody, FunctionKind, FunctionRow, RowVolatility};
 
-pub(super) const I: Volatility = Volatility::Immutable;
-pub(super) const S: Volatility = Volatility::Stable;
-pub(super) const V: Volatility = Volatility::Volatile;
 pub(super) const STRICT: bool = true;
 /// The value of `strict` for a function that is not strict, that is, one that is also called with
 /// NULL arguments.
@@ -19,7 +17,7 @@ pub(super) const fn row(
     arguments: &'static [Oid],
     result: Oid,
     strict: bool,
-    volatility: Volatility,
+    volatility: RowVolatility,
     body: FunctionBody,
 ) -> FunctionRow {
     FunctionRow {

@@ -6,6 +6,7 @@ use crate::bodies::text_search as bodies;
 use crate::definition::FunctionBody::*;
 use crate::definition::FunctionKind;
 use crate::definition::FunctionRow;
+use crate::effect::Effect;
 use crate::tables::row::{I, S, STRICT, V, row};
 
 const DEBUG_COLUMNS: &[(&str, Oid)] = &[
@@ -51,9 +52,9 @@ pub(super) static ROWS: &[FunctionRow] = &[
     row(3672, "numnode", &[TSQUERY], INT4, STRICT, I, Scalar(bodies::tsquery_numnode)),
     row(3673, "querytree", &[TSQUERY], TEXT, STRICT, I, Scalar(bodies::tsquerytree)),
     row(3684, "ts_rewrite", &[TSQUERY, TSQUERY, TSQUERY], TSQUERY, STRICT, I, Scalar(bodies::tsquery_rewrite)),
-    row(3685, "ts_rewrite", &[TSQUERY, TEXT], TSQUERY, STRICT, V, Scalar(bodies::tsquery_rewrite_query)),
-    FunctionRow { argument_names: &["query"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3689, "ts_stat", &[TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
-    FunctionRow { argument_names: &["query", "weights"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3690, "ts_stat", &[TEXT, TEXT], RECORD, STRICT, V, Set(bodies::ts_stat)) },
+    row(3685, "ts_rewrite", &[TSQUERY, TEXT], TSQUERY, STRICT, V(Effect::None), Scalar(bodies::tsquery_rewrite_query)),
+    FunctionRow { argument_names: &["query"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3689, "ts_stat", &[TEXT], RECORD, STRICT, V(Effect::None), Set(bodies::ts_stat)) },
+    FunctionRow { argument_names: &["query", "weights"], columns: &[("word", TEXT), ("ndoc", INT4), ("nentry", INT4)], kind: FunctionKind::SetReturning, ..row(3690, "ts_stat", &[TEXT, TEXT], RECORD, STRICT, V(Effect::None), Set(bodies::ts_stat)) },
     row(3691, "tsq_mcontains", &[TSQUERY, TSQUERY], BOOL, STRICT, I, Scalar(bodies::tsq_mcontains)),
     row(3692, "tsq_mcontained", &[TSQUERY, TSQUERY], BOOL, STRICT, I, Scalar(bodies::tsq_mcontained)),
     row(3703, "ts_rank", &[FLOAT4_ARRAY, TSVECTOR, TSQUERY, INT4], FLOAT4, STRICT, I, Scalar(bodies::ts_rank_wttf)),

@@ -6,6 +6,7 @@ use types::{Datum, Oid, SqlError, SqlResult};
 use crate::EvalContext;
 use crate::definition::FunctionBody::Scalar;
 use crate::definition::FunctionRow;
+use crate::effect::Effect;
 use crate::tables::row::{LAX, STRICT, V, row};
 
 pub const SUPPRESS_REDUNDANT_UPDATES: Oid = 1_291;
@@ -20,9 +21,9 @@ fn called_directly(_: &dyn EvalContext, _: &[Datum]) -> SqlResult<Datum> {
 
 #[rustfmt::skip]
 pub(super) static ROWS: &[FunctionRow] = &[
-    row(SUPPRESS_REDUNDANT_UPDATES, "suppress_redundant_updates_trigger", &[], TRIGGER, STRICT, V, Scalar(called_directly)),
-    row(TSVECTOR_UPDATE, "tsvector_update_trigger", &[], TRIGGER, LAX, V, Scalar(called_directly)),
-    row(TSVECTOR_UPDATE_COLUMN, "tsvector_update_trigger_column", &[], TRIGGER, LAX, V, Scalar(called_directly)),
-    row(MODDATETIME, "moddatetime", &[], TRIGGER, LAX, V, Scalar(called_directly)),
-    row(LO_MANAGE, "lo_manage", &[], TRIGGER, LAX, V, Scalar(called_directly)),
+    row(SUPPRESS_REDUNDANT_UPDATES, "suppress_redundant_updates_trigger", &[], TRIGGER, STRICT, V(Effect::None), Scalar(called_directly)),
+    row(TSVECTOR_UPDATE, "tsvector_update_trigger", &[], TRIGGER, LAX, V(Effect::None), Scalar(called_directly)),
+    row(TSVECTOR_UPDATE_COLUMN, "tsvector_update_trigger_column", &[], TRIGGER, LAX, V(Effect::None), Scalar(called_directly)),
+    row(MODDATETIME, "moddatetime", &[], TRIGGER, LAX, V(Effect::None), Scalar(called_directly)),
+    row(LO_MANAGE, "lo_manage", &[], TRIGGER, LAX, V(Effect::None), Scalar(called_directly)),
 ];

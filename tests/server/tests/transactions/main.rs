@@ -5,6 +5,7 @@ mod blocks;
 mod contention;
 mod ddl;
 mod deltas;
+mod effects;
 mod hermitage;
 mod index_ranges;
 mod locks;
