@@ -247,7 +247,7 @@ pub fn report(outcome: &Outcome) -> String {
     text
 }
 
-fn parse(text: &str) -> Option<Outcome> {
+pub fn parse(text: &str) -> Option<Outcome> {
     let mut outcome = Outcome::default();
     for line in text.lines() {
         let (word, rest) = line.split_once(' ')?;
@@ -344,30 +344,4 @@ pub fn scenarios(options: &CampaignOptions) -> Vec<String> {
         }
     }
     problems
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn simulation_report_round_trips_and_rejects_truncation() {
-        let outcome = Outcome {
-            seed: 7,
-            mix: "storm".to_owned(),
-            faults: vec!["Lists: a\nb".to_owned()],
-            marks: BTreeMap::from([("node isolated".to_owned(), 3)]),
-            digest: u64::MAX,
-            lines: 9,
-            simulated_nanos: 5,
-            committed: 4,
-            skews: 1,
-        };
-        let text = report(&outcome);
-        let read = parse(&text).expect("whole");
-        assert_eq!(report(&read), text);
-        assert_eq!(read.faults, ["Lists: a b"]);
-        assert!(parse(&text[..text.len() - 4]).is_none());
-        assert_eq!(by_checker(&[read]), [("Lists".to_owned(), 1)]);
-    }
 }

@@ -100,7 +100,7 @@ impl SimulatedEngine {
     }
 }
 
-fn keys(engine: &dyn KvEngine, space: Space) -> Vec<Bytes> {
+pub fn keys(engine: &dyn KvEngine, space: Space) -> Vec<Bytes> {
     let mut all =
         engine.view().range(space, Bound::Unbounded, Bound::Unbounded, Direction::Ascending);
     let mut keys = Vec::new();
@@ -225,31 +225,5 @@ impl File for LyingFile {
 
     fn size(&self) -> io::Result<u64> {
         self.0.size()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn simulated_disk_crash_keeps_persisted_batches_and_a_prefix_of_the_rest() {
-        let engine = SimulatedEngine::default();
-        let put = |value: u8| {
-            let mut batch = WriteBatch::new();
-            batch.put(Space::Latest, &[value], &[&[value]]);
-            engine.write(&batch).expect("written");
-        };
-        put(1);
-        engine.persist().expect("persisted");
-        put(2);
-        put(3);
-        assert_eq!(engine.unsaved(), 2);
-        let keys = |engine: &SimulatedEngine| {
-            super::keys(engine, Space::Latest).iter().map(|key| key[0]).collect::<Vec<_>>()
-        };
-        assert_eq!(keys(&engine.after_crash(1)), [1, 2]);
-        let again = engine.after_crash(0);
-        assert_eq!(keys(&again.after_crash(9)), [1, 2], "a second crash takes nothing more");
     }
 }

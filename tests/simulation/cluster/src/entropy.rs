@@ -37,24 +37,3 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) 
     }
     isize::try_from(length).unwrap_or(isize::MAX)
 }
-
-#[cfg(test)]
-mod tests {
-    use std::hash::{BuildHasher, RandomState};
-
-    /// Hashes a constant on a new thread, because each thread draws its random hash keys only once.
-    fn hash_of_a_new_thread() -> u64 {
-        let hash = || RandomState::new().hash_one(7);
-        std::thread::spawn(hash).join().expect("does not panic")
-    }
-
-    #[test]
-    fn hash_map_randomness_is_determined_by_the_simulation_seed() {
-        let with = |seed| {
-            super::seed(seed);
-            hash_of_a_new_thread()
-        };
-        assert_eq!(with(1), with(1));
-        assert_ne!(with(1), with(2));
-    }
-}

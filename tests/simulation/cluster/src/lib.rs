@@ -68,5 +68,6 @@ pub mod uncertain_reads;
 mod verdict;
 pub mod world;
 
+pub use client::history;
 pub use plan::{Mutant, Plan};
 pub use verdict::{Outcome, run};

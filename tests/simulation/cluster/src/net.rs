@@ -272,6 +272,10 @@ impl Net {
         })))
     }
 
+    pub fn now(&self) -> u64 {
+        self.0.lock().now
+    }
+
     /// Advances the network to `now`.
     pub fn advance(&self, now: u64) {
         let mut wakers = Vec::new();
@@ -559,71 +563,5 @@ impl Sockets for NodeSockets {
     fn accept(&self) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         let accepted = self.net.accept(self.node, Port::Nodes);
         Box::pin(async move { Ok(Box::new(accepted.await?) as Box<dyn Io>) })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-    use super::*;
-
-    /// Node 1 can send 100 kB per second to node 2.
-    fn narrow_network() -> Net {
-        let net = Net::new(1, MILLI, 0, Trace::new(false));
-        net.set_bandwidth(1, 2, 100_000);
-        net
-    }
-
-    fn pass(net: &Net, millis: u64) {
-        let now = net.0.lock().now;
-        (1..=millis).for_each(|tick| net.advance(now + tick * MILLI));
-    }
-
-    fn connect(net: &Net) -> (Socket, Socket) {
-        let sides =
-            futures::future::try_join(net.dial(1, 2, Port::Nodes), net.accept(2, Port::Nodes));
-        pass(net, 5);
-        sides.now_or_never().expect("connected").expect("accepted")
-    }
-
-    fn send(socket: &mut Socket, bytes: usize) {
-        socket.write_all(&vec![1; bytes]).now_or_never().expect("room").expect("open");
-    }
-
-    fn arrived(socket: &mut Socket) -> usize {
-        let mut bytes = Vec::new();
-        assert!(socket.read_to_end(&mut bytes).now_or_never().is_none(), "it is still open");
-        bytes.len()
-    }
-
-    #[test]
-    fn connections_share_the_bandwidth_of_a_link() {
-        let net = narrow_network();
-        let (mut bulk, mut small) = (connect(&net), connect(&net));
-        send(&mut bulk.0, 100_000);
-        send(&mut small.0, 10);
-        pass(&net, 40);
-        assert_eq!(arrived(&mut small.1), 10);
-        pass(&net, 460);
-        assert!((47_000..=50_000).contains(&arrived(&mut bulk.1)));
-    }
-
-    #[test]
-    fn silent_drops_give_no_error() {
-        let net = narrow_network();
-        let mut old = connect(&net);
-        net.forget(1, 2);
-        let mut new = connect(&net);
-        net.set_link(1, 2, Link { drops_large: true, ..Link::default() });
-        send(&mut old.0, 10);
-        send(&mut new.0, 10);
-        send(&mut new.0, 1_000);
-        pass(&net, 100);
-        assert_eq!((arrived(&mut old.1), arrived(&mut new.1)), (0, 10));
-        net.calm();
-        pass(&net, 1);
-        assert_eq!((arrived(&mut old.1), arrived(&mut new.1)), (0, 1_000));
     }
 }

@@ -580,20 +580,3 @@ impl Plan {
         1..=self.node_count
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_fault_mix_yields_valid_simulation_parameters() {
-        for (name, _) in MIXES.into_iter().chain(SCALING) {
-            for seed in 0..50 {
-                let plan = Plan::new(seed, Some(name), None).expect("a plan");
-                assert!((1..=9).contains(&plan.node_count) && plan.clients > 0, "{plan:?}");
-            }
-        }
-        assert!(Plan::new(1, Some("no such file"), None).is_err());
-        assert!(toml::from_str::<Mix>("kill = [1, 2]").is_err(), "an unknown field is rejected");
-    }
-}

@@ -12,7 +12,8 @@ use checkers::{Class, Counters, History, Level, Operation, Status, invariants};
 use protocol::Timestamp;
 use protocol::journal::JournalEntry;
 
-use super::work::{self, Intents, Kind, Step};
+use super::work::{self, Step};
+pub use super::work::{Intents, Kind};
 
 /// The checker that found a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,7 +80,7 @@ pub struct Evidence<'a> {
 impl Evidence<'_> {
     /// The client events, in which a read-only transaction is acknowledged at the last commit that it
     /// could see. Its node reports only an upper bound of that timestamp.
-    fn events_at_commits(&self, commits: &[Commit]) -> Vec<ClientEvent> {
+    pub fn events_at_commits(&self, commits: &[Commit]) -> Vec<ClientEvent> {
         let mut times: Vec<u64> = commits.iter().map(|commit| commit.tau_commit).collect();
         times.sort_unstable();
         let mut events = self.client_events.to_vec();
@@ -148,7 +149,7 @@ impl Evidence<'_> {
     }
 
     /// The initial rows as one commit, followed by the commits in the journals.
-    fn commits(&self) -> Vec<Commit> {
+    pub fn commits(&self) -> Vec<Commit> {
         let opening = work::opening_rows();
         let writes = opening.iter().map(|(key, value)| (*key, Some(work::decode(*key, value))));
         let start = self.start.0;
@@ -323,39 +324,4 @@ fn add_counters(sum: &mut Counters, one: &Counters) {
     sum.write_read += one.write_read;
     sum.read_write += one.read_write;
     sum.skews += one.skews;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reader_is_acknowledged_at_the_last_commit_in_its_snapshot() {
-        let reader = TransactionRecord {
-            client: 0,
-            kind: &Kind::ReadAll { age: 0 },
-            seen: &BTreeMap::new(),
-            intents: &Intents::default(),
-            reported: Reported::Committed { tau_commit: 15 },
-            status: Status::Committed,
-            invoked: 0,
-            completed: Some(1),
-        };
-        let evidence = Evidence {
-            start: Timestamp(10),
-            transactions: vec![reader],
-            entries: Vec::new(),
-            observations: &[],
-            client_events: &[
-                ClientEvent::Acknowledged { transaction: 0, tau_commit: 15 },
-                ClientEvent::Began { transaction: 1, tau_start: 12 },
-            ],
-            events: 2,
-            strong: true,
-        };
-        let mut commits = evidence.commits();
-        assert!(oracle::check_real_time(&evidence.events_at_commits(&commits)).is_empty());
-        commits[0].tau_commit = 14;
-        assert!(!oracle::check_real_time(&evidence.events_at_commits(&commits)).is_empty());
-    }
 }
