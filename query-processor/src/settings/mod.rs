@@ -139,11 +139,35 @@ fn by_name() -> &'static HashMap<String, &'static Setting> {
     &INDEX
 }
 
+const OWN_PREFIX: &str = "quorate.";
+/// A suggestion for a misspelt name is based on this many of its characters.
+const NAME_CHARACTERS_MAX: usize = 64;
+
 fn unknown(name: &str) -> SqlError {
     SqlError::new(
         sqlstate::UNDEFINED_OBJECT,
         format!("unrecognized configuration parameter \"{name}\""),
     )
+}
+
+/// Whether `name` has the prefix of Quorate's own settings, but is none of them.
+pub fn is_misspelt(name: &str) -> bool {
+    name.get(..OWN_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(OWN_PREFIX))
+        && find(name).is_none()
+}
+
+/// The canonical name of a setting that is not built in.
+fn custom_name(name: &str) -> SqlResult<String> {
+    if is_misspelt(name) {
+        let typed = String::from_iter(name.chars().take(NAME_CHARACTERS_MAX)).to_ascii_lowercase();
+        let own = SETTINGS.iter().map(|one| one.name).filter(|one| one.starts_with(OWN_PREFIX));
+        let nearest = own.min_by_key(|one| strsim::damerau_levenshtein(&typed, one));
+        let message = format!("invalid configuration parameter name \"{name}\"");
+        return Err(SqlError::new(sqlstate::INVALID_NAME, message)
+            .detail("\"quorate\" is a reserved prefix.")
+            .hint(format!("Perhaps you meant \"{}\".", nearest.unwrap_or_default())));
+    }
+    if is_custom(name) { Ok(name.to_ascii_lowercase()) } else { Err(unknown(name)) }
 }
 
 /// Whether `name` is valid for a custom setting: identifiers separated by dots, as in PostgreSQL.
@@ -450,10 +474,7 @@ impl Settings {
             };
         }
         let Some(setting) = find(name) else {
-            return match is_custom(name) {
-                true => Ok((name.to_ascii_lowercase(), value.to_owned())),
-                false => Err(unknown(name)),
-            };
+            return Ok((custom_name(name)?, value.to_owned()));
         };
         match setting.context {
             Context::User => {}
@@ -533,8 +554,7 @@ impl Settings {
     pub fn canonical_name(name: &str) -> SqlResult<String> {
         match find(name) {
             Some(setting) => Ok(setting.name.to_owned()),
-            None if is_custom(name) => Ok(name.to_ascii_lowercase()),
-            None => Err(unknown(name)),
+            None => custom_name(name),
         }
     }
 
@@ -696,6 +716,20 @@ mod tests {
 
     fn set(name: &str, value: &str) -> SqlResult<String> {
         Settings::check(name, value, false).map(|(_, value)| value)
+    }
+
+    #[test]
+    fn unknown_name_with_the_own_prefix_is_refused_with_the_nearest_one() {
+        for (typed, meant) in [
+            ("quorate.concurency", "quorate.concurrency"),
+            ("QUORATE.Staleness", "quorate.max_staleness"),
+        ] {
+            let error = set(typed, "1").expect_err("reserved");
+            assert_eq!(error.sqlstate(), sqlstate::INVALID_NAME);
+            assert_eq!(error.fields().hint, Some(format!("Perhaps you meant \"{meant}\".")));
+        }
+        assert!(set("Quorate.Concurrency", "locking").is_ok());
+        assert!(set("quorate_client.transaction", "open").is_ok());
     }
 
     #[test]

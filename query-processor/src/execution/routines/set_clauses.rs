@@ -14,7 +14,7 @@ use types::{Oid, SqlResult};
 use crate::execution::environment::StatementEnvironment;
 use crate::execution::session_cell::{SavedSettings, SessionCell};
 use crate::execution::transaction_modes::change_transaction_mode;
-use crate::settings::{MODES, Settings, is_custom};
+use crate::settings::{MODES, Settings, is_custom, is_misspelt};
 use crate::transaction::state::TransactionState;
 
 /// The settings inside and outside one function.
@@ -90,7 +90,9 @@ impl<'a> SettingOverrides<'a> {
             || routine.security_definer
                 && catalog::privileges::is_superuser(&caller.catalog, routine.owner);
         let implied = implied_search_path(&caller.catalog, routine);
-        for (name, value) in implied.iter().chain(&routine.settings) {
+        // A stored function may have a misspelt name, which has no effect.
+        let declared = routine.settings.iter().filter(|(name, _)| !is_misspelt(name));
+        for (name, value) in implied.iter().chain(declared) {
             let value = session.with_settings(|settings| settings.completed(name, value));
             let (name, value) = Settings::check(name, &value, superuser)?;
             if MODES.contains(&name.as_str()) {
