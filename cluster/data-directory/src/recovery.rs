@@ -62,6 +62,9 @@ pub struct Order {
     /// The ids that the survivors skip afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip: Option<Skip>,
+    /// The Unix time of the command, in nanoseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub given_at: Option<u64>,
 }
 
 impl Order {
@@ -124,8 +127,8 @@ pub struct Recovery {
     order: watch::Sender<Option<Order>>,
     /// Locked after `record`.
     withdrawal: Mutex<Option<Withdrawal>>,
-    /// The nodes that were declared lost. An order that counts on one of them is out of date.
-    lost_nodes: Mutex<BTreeSet<u32>>,
+    /// An earlier order that counts on one of these was abandoned.
+    absent_survivors: Mutex<BTreeMap<u32, u64>>,
 }
 
 impl Service for Recovery {
@@ -233,9 +236,9 @@ impl Recovery {
     ) -> Result<Arc<Recovery>, Exit> {
         let stored = Record::read(&directory.path)?;
         let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
-        let lost_nodes = Mutex::new(directory.identity.lost_nodes.clone());
+        let absent_survivors = Mutex::new(directory.identity.absent_survivors.clone());
         let withdrawal = Mutex::default();
-        let recovery = Arc::new(Recovery { record, order, withdrawal, lost_nodes });
+        let recovery = Arc::new(Recovery { record, order, withdrawal, absent_survivors });
         rpc.register(ServiceId::RecoveryOrder, recovery.clone());
         let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
             return Ok(recovery);
@@ -253,7 +256,7 @@ impl Recovery {
         let Some(plan) = plan else {
             // A survivor that has not withdrawn would send its order again if it returned.
             let absent = abandon::absent_survivors(&recovery, &record.order);
-            recovery.declare_lost(directory, &absent)?;
+            recovery.note_absent(directory, &absent)?;
             recovery.forget(&directory.path)?;
             tracing::warn!(lost = ?record.order.lost, "abandoned the recovery");
             return Ok(recovery);
@@ -264,7 +267,10 @@ impl Recovery {
             LostIds::new(skip, &plan.sequences).write(&directory.path)?;
         }
         let lost = &record.order.lost;
-        recovery.declare_lost(directory, lost)?;
+        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
+        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
+        // copied data directory, the file has a different cluster id.
+        directory.identity.lost_nodes.extend(lost);
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());
         blocking(move || edit_log(&path, &identity, &plan)).await?;
@@ -286,16 +292,16 @@ impl Recovery {
         Ok(())
     }
 
-    fn declare_lost(
+    fn note_absent(
         &self,
         directory: &mut DataDirectory,
-        lost: &BTreeSet<u32>,
+        nodes: &BTreeSet<u32>,
     ) -> Result<(), Exit> {
-        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
-        // copied data directory, the file has a different cluster id.
-        directory.identity.lost_nodes.extend(lost);
-        self.lost_nodes.lock().extend(lost);
+        let now = runtime::clock::machine_time().0;
+        let absent = || nodes.iter().map(|node| (*node, now));
+        crate::update(&directory.path, |identity| identity.absent_survivors.extend(absent()))?;
+        directory.identity.absent_survivors.extend(absent());
+        self.absent_survivors.lock().extend(absent());
         Ok(())
     }
 
@@ -387,9 +393,10 @@ impl Recovery {
                 Err(format!("a recovery without nodes {:?} is in progress", record.order.lost))
             }
             Some(_) | None => {
-                let lost = self.lost_nodes.lock();
-                if let Some(node) = order.survivors.keys().find(|node| lost.contains(node)) {
-                    return Err(format!("node {node} was declared lost; add it to --lost"));
+                let absent = self.absent_survivors.lock();
+                let is_abandoned = |node: &&u32| absent.get(node).copied() > order.given_at;
+                if let Some(node) = order.survivors.keys().find(is_abandoned) {
+                    return Err(format!("this recovery was abandoned without node {node}"));
                 }
                 self.order.send_replace(Some(order));
                 Ok(OrderResponse::Stopping)

@@ -145,6 +145,10 @@ async fn interrupted_recovery_is_abandoned_only_if_no_survivor_can_have_its_plan
     assert!(poll(LIMIT, has_asked).is_some(), "{}", survivors[2].log());
     plan(&survivors[0], &lost);
     refuses(&survivors[0], &lost, "no recovery is waiting");
+    // It is still a member, and can be a survivor of a new recovery.
+    let abandoned = recover(&survivors[2], "1", &["--abandon", "--wait", "60s"]);
+    assert_eq!(abandoned.code, Some(0), "{abandoned:?}\n{}", survivors[2].log());
+    plan(&survivors[2], "1");
     survivors[2].kill();
     plan(&survivors[1], &lost);
     let done = recover(&survivors[1], &lost, &["--allow-data-loss", "--wait", "60s"]);
