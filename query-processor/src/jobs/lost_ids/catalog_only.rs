@@ -2,7 +2,7 @@
 //! directory of a stopped node.
 //!
 //! No user-defined function runs, and a built-in one can neither sleep nor reach any other state.
-//! The clock stands still, and all settings have their defaults.
+//! The clock stands at the present time, and no setting has a value.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,10 +13,12 @@ use functions::bodies::text_search::{Dictionary, Mappings};
 use functions::context::{BoundType, Formats, TypeLayout};
 use functions::{EvalContext, FunctionDef, FunctionRef, OperatorDef, TypeCatalog, input_output};
 use planner::CatalogView;
+use protocol::Timestamp;
 use types::{Datum, Oid, SqlError, SqlResult};
 
 use crate::errors::unsupported;
 use crate::execution::ddl::context::row_type;
+use crate::services::micros_of;
 
 /// Long loops check for interrupts. After this many checks, they fail.
 const INTERRUPT_CHECKS_MAX: u32 = 100_000;
@@ -25,12 +27,15 @@ const VALUE_BYTES_MAX: usize = 1 << 16;
 pub struct CatalogOnly<'a> {
     pub catalog: &'a Catalog,
     formats: Formats,
+    now: i64,
     interrupt_checks: AtomicU32,
 }
 
 impl CatalogOnly<'_> {
     pub fn new(catalog: &Catalog) -> CatalogOnly<'_> {
-        CatalogOnly { catalog, formats: Formats::default(), interrupt_checks: AtomicU32::new(0) }
+        let now = micros_of(Timestamp(runtime::clock::machine_time().0));
+        let (formats, interrupt_checks) = Default::default();
+        CatalogOnly { catalog, formats, now, interrupt_checks }
     }
 
     /// Stored expressions name everything with its schema, unless it is built in.
@@ -135,15 +140,15 @@ impl EvalContext for CatalogOnly<'_> {
     }
 
     fn transaction_time(&self) -> i64 {
-        0
+        self.now
     }
 
     fn statement_time(&self) -> i64 {
-        0
+        self.now
     }
 
     fn clock_time(&self) -> i64 {
-        0
+        self.now
     }
 
     fn random(&self) -> u64 {

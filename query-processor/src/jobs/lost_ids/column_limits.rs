@@ -4,7 +4,7 @@
 //! | condition | refuses, for example |
 //! | --- | --- |
 //! | the value can be computed, and fits its type and domain | 32768 in a `smallint`; `concat('INV-', id)` beyond a `varchar(8)` |
-//! | each check of the column holds | `CHECK (id < 1000000)`; `CHECK (id ~ '^N[0-9]{6}$')` |
+//! | each check of this column alone holds | `CHECK (id < 1000000)`; `CHECK (id ~ '^N[0-9]{6}$')` |
 //! | a partition takes the value | an id beyond the last range |
 //! | the value keeps the last digits of the id | 10001 in `lpad(id::text, 4, '0')` |
 //! | the value keeps the first digit of the id | 10001 in `right('0000' \|\| id, 4)` |
@@ -13,20 +13,22 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use catalog::{Catalog, ConstraintKind, IndexKey};
-use executor::evaluate::Scope;
-use executor::modify::partitions::{belongs, key_of};
+use executor::inspect::calls_routine;
 use planner::expression::Expr;
-use planner::walk::{conjuncts, same_datum};
+use planner::walk::{all_columns, conjuncts, same_datum};
 use types::{Datum, Oid, Row, SqlResult, SqlType, oid};
 
-use super::fed_columns::{FedColumn, bind, fed_columns, reads};
+use super::fed_columns::{FedColumn, Feed, fed_columns};
+use super::samples::{bind, calls, reads};
 use crate::errors::guarded;
-use crate::execution::expressions;
 
 /// The classes of SQLSTATE for bad data and for violated constraints.
 const REFUSALS: [&str; 2] = ["22", "23"];
 /// This many consecutive ids must have different values. Two would also pass for `id / 1000`.
 const NEIGHBOURS: i64 = 4;
+/// The functions and operators with which an expression drops digits on purpose.
+const WRAPPING: [&str; 8] =
+    ["mod", "int2mod", "int4mod", "int8mod", "numeric_mod", "int2and", "int4and", "int8and"];
 
 /// Whether a column accepts an id.
 pub type Condition<'a> = Box<dyn Fn(i64) -> bool + 'a>;
@@ -56,33 +58,35 @@ fn condition<'a>(fed: Rc<FedColumn<'a>>, test: Test<'a>) -> Condition<'a> {
     })
 }
 
-/// A row with only this column, so that a condition on other columns is unknown, and refuses nothing.
-fn row_at(fed: &FedColumn<'_>, id: i64) -> SqlResult<Row> {
-    let mut row = vec![Datum::Null; fed.table.columns.len()];
-    row[fed.position] = fed.value_at(id)?;
-    Ok(row)
-}
-
-/// A key must tell all ids apart, and so must text that the sequence fills directly. Other generated
-/// text may be meant to hold just the last digits, and other numbers may be rounded or wrap around.
-fn digit_tests<'a>(fed: &FedColumn<'_>) -> [Test<'a>; 2] {
+/// A key must tell all ids apart, and so must text that draws the id. Text that is derived from it may
+/// be meant to hold only some digits, unless it is padded. Other numbers may be rounded.
+fn digit_tests<'a>(fed: &FedColumn<'_>) -> Vec<Test<'a>> {
+    if fed.path().any(|one| calls(&one.value, &WRAPPING)) {
+        return Vec::new();
+    }
     let own = IndexKey::Column(fed.column().number);
     let mut keys = fed.table.indexes.iter().filter(|index| fed.table.is_key(index));
     let is_key = keys.any(|index| index.columns.iter().all(|one| one.key == own));
-    let is_text = |value: &Datum| matches!(value, Datum::Text(_) | Datum::Citext(_));
-    let keeps_last = move |fed: &FedColumn<'_>, id: i64| {
-        let value = fed.value_at(id)?;
-        let direction = if id.unsigned_abs() > NEIGHBOURS as u64 { -id.signum() } else { 1 };
-        let neighbours = (0..NEIGHBOURS).map(|distance| id + distance * direction);
-        Ok(!(is_key || is_text(&value)) || have_different_values(fed, neighbours))
+    let (is_drawn, is_padded) = (fed.feed == Feed::Drawn, calls(&fed.value, &["lpad", "to_char"]));
+    let identifies = move |fed: &FedColumn<'_>, id| -> SqlResult<bool> {
+        Ok(is_key || matches!(fed.value_at(id)?, Datum::Text(_) | Datum::Citext(_)))
     };
-    let keeps_first = move |fed: &FedColumn<'_>, id: i64| {
-        let value = fed.value_at(id)?;
-        let shorter = id % 10_i64.pow(id.unsigned_abs().checked_ilog10().unwrap_or(0));
-        let identifies = is_key || fed.depth == 0 && is_text(&value);
-        Ok(!identifies || id == shorter || have_different_values(fed, [id, shorter]))
-    };
-    [Box::new(keeps_last), Box::new(keeps_first)]
+    let mut tests: Vec<Test<'a>> = Vec::new();
+    if is_key || is_drawn || is_padded {
+        tests.push(Box::new(move |fed, id| {
+            let direction = if id.unsigned_abs() > NEIGHBOURS as u64 { -id.signum() } else { 1 };
+            let neighbours = (0..NEIGHBOURS).map(|distance| id + distance * direction);
+            Ok(!identifies(fed, id)? || have_different_values(fed, neighbours))
+        }));
+    }
+    if is_key || is_drawn {
+        let radix: i64 = if calls(&fed.value, &["to_hex"]) { 16 } else { 10 };
+        tests.push(Box::new(move |fed, id| {
+            let shorter = id % radix.pow(id.unsigned_abs().checked_ilog(radix as u64).unwrap_or(0));
+            Ok(!identifies(fed, id)? || id == shorter || have_different_values(fed, [id, shorter]))
+        }));
+    }
+    tests
 }
 
 fn have_different_values(fed: &FedColumn<'_>, ids: impl IntoIterator<Item = i64>) -> bool {
@@ -91,13 +95,15 @@ fn have_different_values(fed: &FedColumn<'_>, ids: impl IntoIterator<Item = i64>
     (0..values.len()).all(|at| values[..at].iter().all(|other| !same_datum(other, &values[at])))
 }
 
-/// One test for each part of the checks that read the column. A child table that shares its parent's
-/// default has none: its checks divide the ids among the children.
+/// One test for each part of a check that reads only this column. A foreign key has none, because its
+/// checks may choose among the rows. Nor has a child table that shares its parent's default, because
+/// its checks divide the ids among the children.
 fn checks<'a>(fed: &FedColumn<'_>) -> Vec<Test<'a>> {
     let (table, column) = (fed.table, fed.column());
     let mut parents = table.parents().filter_map(|parent| fed.context.catalog.relation(parent));
-    if parents.any(|one| one.column(&column.name).is_some_and(|own| own.default == column.default))
-    {
+    let is_shared = parents
+        .any(|parent| parent.column(&column.name).is_some_and(|one| one.default == column.default));
+    if is_shared || fed.feed == Feed::ForeignKey {
         return Vec::new();
     }
     let mut parts = Vec::new();
@@ -109,27 +115,41 @@ fn checks<'a>(fed: &FedColumn<'_>) -> Vec<Test<'a>> {
             conjuncts(check, &mut parts);
         }
     }
+    parts.retain(|part| all_columns(part, &|position| position == fed.position));
+    // A sample in the place of a function's result would give a bound that does not exist.
+    parts.retain(|part| !calls_routine(part, |_| true) && !calls(part, &["current_setting"]));
     let test = |part: Expr| -> Test<'a> {
         Box::new(move |fed, id| {
-            let result = expressions::value(&part, &row_at(fed, id)?, &fed.context)?;
-            Ok(!matches!(result, Datum::Bool(false)))
+            Ok(!matches!(fed.apply(&part, fed.value_at(id)?)?, Datum::Bool(false)))
         })
     };
-    parts.into_iter().map(test).collect()
+    parts.into_iter().filter_map(|part| fed.function(part)).map(test).collect()
 }
 
-/// The test of a table that is partitioned by the column. If the table is itself a partition for some
-/// of the ids, the other ids pass.
+/// The test of a table that is partitioned by the column. If the table is itself a partition, the rows
+/// that belong elsewhere pass.
 fn routing<'a>(fed: &FedColumn<'_>) -> Option<Test<'a>> {
     fed.table.partitioning.as_ref()?;
-    let mut target = guarded(|| planner::bind_target(fed.table.oid, &fed.context)).ok()?;
-    let uses_column = |key: &[Expr]| key.iter().any(|part| reads(part, fed.position));
-    let partitions = target.partitions.filter(|partitions| uses_column(&partitions.key))?;
-    target.bounds.retain(|bound| uses_column(&bound.key));
-    let bounds = target.bounds;
+    let target = guarded(|| planner::bind_target(fed.table.oid, &fed.context)).ok()?;
+    let partitions = target.partitions?;
+    partitions.key.iter().find(|part| reads(part, fed.position))?;
+    let functions = |key: &[Expr]| -> Option<Vec<Expr>> {
+        key.iter().map(|part| fed.function(part.clone())).collect()
+    };
+    let (key, mut bounds) = (functions(&partitions.key)?, target.bounds);
+    for bound in &mut bounds {
+        bound.key = functions(&bound.key)?;
+    }
     Some(Box::new(move |fed, id| {
-        let (row, scope) = (row_at(fed, id)?, Scope::detached(&fed.context, &[], &[]));
-        let partition = partitions.members.find(&key_of(&partitions.key, &row, &scope)?)?;
-        Ok(partition.is_some() || !belongs(&bounds, &row, &scope)?)
+        let value = fed.value_at(id)?;
+        let evaluate = |key: &[Expr]| -> SqlResult<Row> {
+            key.iter().map(|part| fed.apply(part, value.clone())).collect()
+        };
+        for bound in &bounds {
+            if !bound.members.is_in(bound.partition, &evaluate(&bound.key)?)? {
+                return Ok(true);
+            }
+        }
+        Ok(partitions.members.find(&evaluate(&key)?)?.is_some())
     }))
 }

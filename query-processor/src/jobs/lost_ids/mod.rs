@@ -11,6 +11,7 @@
 mod catalog_only;
 mod column_limits;
 mod fed_columns;
+mod samples;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -195,7 +196,11 @@ pub async fn finish(services: &Arc<Services>, reached: &Reached) -> SqlResult<()
     let storage = &*services.storage;
     let request = Progress::read(storage, storage.watermark())?;
     let Some(request) = request.filter(Progress::is_unfinished) else { return Ok(()) };
-    let sequences = with_scan(storage, |scan| all_sequences(scan, request.skip, reached))?;
+    let (shared, known) = (Arc::clone(&services.storage), reached.clone());
+    let load = move || with_scan(&*shared, |scan| all_sequences(scan, request.skip, &known));
+    let sequences = runtime::spawn_blocking(load).await.map_err(|error| {
+        SqlError::new(sqlstate::INTERNAL_ERROR, format!("could not list the sequences: {error}"))
+    })??;
     loop {
         let make = |tau| next_batch(services, &sequences, reached, tau);
         let Progress { skip, next, summary } =

@@ -67,26 +67,32 @@ pub fn first_refused(
     // Values are numbered from `first`, which is number 0.
     let last = (i128::from(end) - i128::from(first)) / increment;
     let value = |number: i128| (i128::from(first) + number * increment) as i64;
-    let is_refused = |from: i128| {
-        let mut run = (from..=last).take(REFUSED_RUN).map(value);
-        run.all(|id| conditions.iter().any(|accepts| !accepts(id)))
-    };
-    let bisect = |mut refused: i128| {
-        let mut accepted = 0;
-        while refused - accepted > 1 {
-            let middle = accepted.midpoint(refused);
-            *if is_refused(middle) { &mut refused } else { &mut accepted } = middle;
+    // Lowers `limit`, the number of the first refused value, for each condition that refuses `probe`.
+    let lower = |mut limit: i128, probe: i128| {
+        for accepts in &conditions {
+            let (mut accepted, mut refused) = (0, probe.min(limit - 1));
+            if (refused..=last).take(REFUSED_RUN).map(value).any(accepts) {
+                continue;
+            }
+            while refused - accepted > 1 {
+                let middle = accepted.midpoint(refused);
+                *if accepts(value(middle)) { &mut accepted } else { &mut refused } = middle;
+            }
+            // Even a condition that has changed its answer leaves the first value.
+            limit = refused.max(1);
         }
-        value(refused)
+        limit
     };
-    let mut refused = is_refused(last).then(|| bisect(last));
+    let mut limit = lower(last + 1, last);
     // The skip must not end in a gap, such as one between two partitions.
     loop {
+        let refused = (limit <= last).then(|| value(limit));
         let skipped = advance(counter, definition, refused, reached, skip).values.into();
-        if !is_refused(skipped) {
+        let lowered = lower(limit, skipped);
+        if lowered == limit {
             return refused;
         }
-        refused = Some(bisect(skipped));
+        limit = lowered;
     }
 }
 

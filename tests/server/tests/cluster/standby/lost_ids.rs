@@ -13,7 +13,7 @@ use super::{catch_up, run, small};
 
 /// Each table's ids have another limit.
 #[rustfmt::skip]
-const TABLES: [(&str, &str); 44] = [
+const TABLES: [(&str, &str); 54] = [
     ("big", "(id bigserial primary key)"),
     ("tiny", "(id smallserial primary key)"),
     ("falling", "(id int generated always as identity (increment -70) primary key)"),
@@ -52,9 +52,19 @@ const TABLES: [(&str, &str); 44] = [
     ("repeated", "(id bigserial, code varchar(5) default 'N' || currval('repeated_id_seq'))"),
     ("floating", "(id real default nextval('floating_s') * 1000 + 1 primary key)"),
     ("sliced", "(id bigserial) partition by range ((id / 1000))"),
+    ("seasonal", "(id bigserial, y int, code text generated always as (coalesce(y, 7)::text || '-' || lpad(id::text, 4, '0')) stored unique)"),
+    ("prefixed", "(id text default prefix() || lpad(nextval('prefixed_s')::text, 4, '0') primary key)"),
+    ("monthly", "(id int default (to_char(now(), 'YYMM') || nextval('monthly_s'))::int)"),
+    ("wrapped", "(id text default right('0000' || to_hex(nextval('wrapped_s')), 4) primary key)"),
+    ("timed", "(id bigserial, day date not null default current_date) partition by range (id, day)"),
     // These have no limit, so their ids would repeat if the skip assumed one.
     ("either", "(id bigserial, is_old bool default false, check (id < 150 or not is_old))"),
     ("holed", "(id bigserial check (id <> 10000001 and (id < 500 or id > 600)))"),
+    ("exempt", "(id bigserial, email text default 'a', check (id <= 5000 or email is not null))"),
+    ("sharded", "(id bigserial, shard text default 'shard' || currval('sharded_id_seq') % 16)"),
+    ("leading_digits", "(id bigserial, head text generated always as (left(id::text, 2)) stored)"),
+    ("hashed", "(id bigserial, hash numeric generated always as (factorial(id % 3) + 1.0 ^ (id % 5)) stored)"),
+    ("chosen", "(id bigserial primary key)"),
     ("halves", "(id bigserial) partition by range (id)"),
     ("grandparent", "(id bigserial primary key)"),
     ("parent", "(id bigserial primary key)"),
@@ -84,11 +94,13 @@ async fn use_ids(server: &Server, round: usize) -> BTreeSet<String> {
 async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_working() {
     let mut old = Server::start(small());
     let sequences = "narrow digits padded scaled typed joined filled dated trailing short \
-                     named path yearly matched invoiced lettered shifted hex floating";
+                     named path yearly matched invoiced lettered shifted hex floating prefixed monthly \
+                     wrapped";
     let create = |name| format!("create sequence {name}_s");
     let mut schema = Vec::from_iter(sequences.split(' ').map(create));
     schema.push("create domain code as int default nextval('typed_s') check (value < 9000)".into());
     schema.push("create function is_valid(bigint) returns bool return true".into());
+    schema.push("create function prefix() returns text return 'A-'".into());
     schema.extend(TABLES.map(|(table, columns)| format!("create table {table} {columns}")));
     run(&old, &schema.join(";")).await;
     run(
@@ -103,6 +115,8 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
              partition by range (id);
          create table quarter partition of half for values from (1) to (150);
          create table rest partition of halves default;
+         create table early partition of timed for values from (1, minvalue) to (9000, minvalue);
+         create table choice (id bigint references chosen check (id < 100));
          insert into big default values",
     )
     .await;
@@ -115,7 +129,7 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let planned = global::run(&new, &["failover", "--dry-run"]).1;
     let report = global::failover(&new);
     let skipped = &report["skipped_ids"];
-    assert!(skipped["sequences"] == 44 && skipped["limited"].as_u64() >= Some(35), "{report}");
+    assert!(skipped["sequences"] == 54 && skipped["limited"].as_u64() >= Some(40), "{report}");
     assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
     assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
     let issued = use_ids(&new, 1).await;
@@ -124,7 +138,9 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let client = connect(&new).await;
     let is_small = "select (select max(id) from big) < 2^31, max(id) < 2^53 from striding";
     assert_eq!(rows(&client, is_small).await, ["t|t"]);
-    for table in ["modulo", "masked", "suffixed", "invoiced", "either", "holed", "halves"] {
+    let unlimited = "modulo masked suffixed invoiced either holed exempt sharded leading_digits \
+                     hashed chosen halves";
+    for table in unlimited.split(' ') {
         let id = format!("select max(split_part(id::text, '/', 1)::int) > 10000000 from {table}");
         assert_eq!(rows(&client, &id).await, ["t"], "{table}");
     }
