@@ -201,18 +201,14 @@ impl Run {
             self.differential(&format!("corpus with {reason} restarts"), 20, &corpus)
         };
         in_parallel(
-            || {
-                combine([
-                    self.differential("reference plans", 90, "reference-plan"),
-                    restarted("outdated"),
-                    restarted("hot-key"),
-                ])
-            },
+            || self.differential("reference plans", 90, "reference-plan"),
             || {
                 combine([
                     self.differential("corpus with tiny thresholds", 60, &tiny),
                     self.differential("corpus without shortcuts", 30, &plain),
                     self.differential("interleavings", 30, mixed),
+                    restarted("outdated"),
+                    restarted("hot-key"),
                 ])
             },
         )

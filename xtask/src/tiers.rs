@@ -56,8 +56,8 @@ pub const SERVER_TESTS: &[(&str, &str, Tier)] = &[
 /// The test suites of the `tests/run` script that [`Tier::Compat`] runs. The two lists run in
 /// parallel, and the suites of each list run in order.
 pub const CLIENT_PARTS: [&[&str]; 2] = [
-    &["psql", "catalogs", "drivers", "pgbench", "applications-quick"],
-    &["lints", "failover", "schemas"],
+    &["psql", "catalogs", "drivers", "pgbench", "applications-quick", "lints"],
+    &["failover", "schemas"],
 ];
 
 /// The tier of an integration test target. Returns `None` if [`SERVER_TESTS`] lists the package but
