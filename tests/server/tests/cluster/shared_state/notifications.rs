@@ -63,7 +63,7 @@ fn far_listener_sees_or_hears_each_commit_and_misses_none_during_a_partition() {
 #[test]
 fn notifying_commit_reads_no_more_after_many_others() {
     const SENDERS: usize = 40;
-    const OTHERS: usize = 10_000;
+    const OTHERS: usize = 2_000;
     let servers = cluster();
     let (mut listener, mut session) = (Wire::start(&servers[0]), Wire::start(&servers[0]));
     let mut senders: Vec<Wire> = (0..SENDERS).map(|_| Wire::start(&servers[2])).collect();

@@ -274,14 +274,15 @@ async fn standby_rejects_reads_as_of_a_time_when_it_was_seeding() {
     catch_up(&primary, &standby).await;
 
     // Seeding (copying the primary's rows to the standby) takes two commits and a round trip, so it
-    // lasts longer than 500 µs. The loop below reads at timestamps 500 µs apart. At least one of
-    // those timestamps falls within the seeding, and the read at that timestamp must fail.
+    // lasts longer than 500 µs. The loop below reads at ever closer timestamps, down to that distance.
+    // At least one of them falls within the seeding, and the read at that timestamp must fail.
     let (client, ended) = (connect(&standby).await, now().await);
     let read = async |micros| {
         client.batch_execute(&format!("select * from t as of system time {micros}000")).await
     };
     read(ended).await.expect("seeding is over");
-    for micros in (begun..ended).step_by(500) {
+    let steps = [128_000, 32_000, 8_000, 2_000, 500];
+    for micros in steps.into_iter().flat_map(|step| (begun..ended).step_by(step)) {
         if let Err(error) = read(micros).await {
             return assert!(format!("{error:?}").contains("copying the primary's"), "{error:?}");
         }
