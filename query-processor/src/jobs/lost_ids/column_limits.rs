@@ -69,7 +69,8 @@ fn digit_tests<'a>(fed: &FedColumn<'_>) -> Vec<Test<'a>> {
     let is_key = keys.any(|index| index.columns.iter().all(|one| one.key == own));
     let (is_drawn, is_padded) = (fed.feed == Feed::Drawn, calls(&fed.value, &["lpad", "to_char"]));
     let identifies = move |fed: &FedColumn<'_>, id| -> SqlResult<bool> {
-        Ok(is_key || matches!(fed.value_at(id)?, Datum::Text(_) | Datum::Citext(_)))
+        let value = fed.value_at(id)?;
+        Ok(is_key || matches!(value, Datum::Text(_) | Datum::Citext(_)))
     };
     let mut tests: Vec<Test<'a>> = Vec::new();
     if is_key || is_drawn || is_padded {

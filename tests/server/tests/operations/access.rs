@@ -476,7 +476,7 @@ async fn older_draft_does_not_undo_a_key_file_that_is_moved_into_place() {
     fs::rename(prepared.join("jwks.json"), data.join("jwks.json")).expect("moved");
     assert_eq!(reload(&first).await, "t");
     second.restart();
-    until_warned("was saved before the cluster's version", &second);
+    until_warned("jwks.json is outdated", &second);
     for node in [&first, &second] {
         assert_ne!(log_in(node, "app", &clients.token).await, ADMITTED);
     }

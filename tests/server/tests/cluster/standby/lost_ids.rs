@@ -129,7 +129,7 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let planned = global::run(&new, &["failover", "--dry-run"]).1;
     let report = global::failover(&new);
     let skipped = &report["skipped_ids"];
-    assert!(skipped["sequences"] == 54 && skipped["limited"].as_u64() >= Some(40), "{report}");
+    assert!(skipped["sequences"] == 54 && skipped["limited"] == 40, "{report}");
     assert_eq!(planned["skipped_ids"]["most_limited"], skipped["most_limited"]);
     assert!(report["message"].to_string().contains("postgres.public.digits_s skips 624"));
     let issued = use_ids(&new, 1).await;
@@ -138,12 +138,11 @@ async fn failover_gives_no_acknowledged_id_to_another_row_and_keeps_inserts_work
     let client = connect(&new).await;
     let is_small = "select (select max(id) from big) < 2^31, max(id) < 2^53 from striding";
     assert_eq!(rows(&client, is_small).await, ["t|t"]);
-    let unlimited = "modulo masked suffixed invoiced either holed exempt sharded leading_digits \
-                     hashed chosen halves";
-    for table in unlimited.split(' ') {
-        let id = format!("select max(split_part(id::text, '/', 1)::int) > 10000000 from {table}");
-        assert_eq!(rows(&client, &id).await, ["t"], "{table}");
-    }
+    let far = "select string_agg(split_part(sequencename, '_', 1), ' ' order by sequencename)
+        from pg_sequences where abs(last_value) > 10000000";
+    let expected = "big cached chosen either exempt falling halves hashed holed invoiced leading \
+                    masked modulo sharded striding suffixed";
+    assert_eq!(rows(&client, far).await, [expected]);
     let codes = "select count(*) = count(distinct code) from coded";
     assert_eq!(rows(&client, codes).await, ["t"]);
     let events = "select count(*) from sys.events where description like 'after a failover, %'";
