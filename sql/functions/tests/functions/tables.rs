@@ -265,3 +265,20 @@ fn no_builtin_cast_panics_on_edge_case_values() {
     }
     assert!(failures.is_empty(), "{} casts panic:\n{}", failures.len(), failures.join("\n"));
 }
+
+#[test]
+fn each_function_with_a_lasting_effect_is_tested_under_restarts_and_retries() {
+    use functions::Effect;
+    use functions::tables::{all_functions, effect_of};
+
+    let lasts = |name: &&str| {
+        !matches!(effect_of(name), Effect::None | Effect::Repeatable | Effect::Descriptor)
+    };
+    let mut names = Vec::from_iter(all_functions().map(|one| &*one.name).filter(lasts));
+    // A client cannot count the signals that it gets.
+    names.retain(|name| !["pg_cancel_backend", "pg_terminate_backend"].contains(name));
+    names.sort_unstable();
+    names.dedup();
+    let tested = include_str!("../../../../tests/server/tests/transactions/lasting_effects.txt");
+    assert_eq!(names, Vec::from_iter(tested.lines()));
+}

@@ -1,15 +1,13 @@
 //! A function whose effect a rollback does not undo acts once, or its statement fails, however the
 //! server runs that statement again.
 
-use std::collections::BTreeSet;
-
-use functions::Effect;
-use functions::tables::{all_functions, effect_of};
 use tests::connect::{connect, rows, sqlstate};
 use tests::wait::poll_async;
 use tests::{Options, Server, global};
 use tokio_postgres::Client;
 
+/// A test of the function tables checks that this list is complete.
+const FUNCTIONS: &str = include_str!("lasting_effects.txt");
 const SCHEMA: &str = "
     create table t (id int primary key, n int);
     insert into t values (1, 0);
@@ -36,8 +34,7 @@ struct Probe {
     expected: &'static str,
 }
 
-/// `None` for a function whose second call has no effect that a client could count.
-fn probe(name: &str) -> Option<Probe> {
+fn probe(name: &str) -> Probe {
     let feed = || [NEW_SLOT].into_iter().chain(TWO_COMMITS).map(str::to_owned).collect();
     let (setup, call, count, expected) = match name {
         "pg_advisory_lock"
@@ -66,18 +63,9 @@ fn probe(name: &str) -> Option<Probe> {
             let next = "(select max(lsn) from pg_logical_slot_peek_changes('s', null, 1))";
             (feed(), format!("{name}('s', {next})"), UNREAD, "1")
         }
-        "pg_cancel_backend" | "pg_terminate_backend" => return None,
         _ => panic!("add a probe for {name}"),
     };
-    Some(Probe { setup, call, count, expected })
-}
-
-fn probes() -> Vec<(&'static str, Probe)> {
-    let lasts = |name: &&str| {
-        !matches!(effect_of(name), Effect::None | Effect::Repeatable | Effect::Descriptor)
-    };
-    let names = BTreeSet::from_iter(all_functions().map(|one| &*one.name).filter(lasts));
-    names.into_iter().filter_map(|name| Some((name, probe(name)?))).collect()
+    Probe { setup, call, count, expected }
 }
 
 /// Makes each call through `run`, which gets the session and the call.
@@ -88,7 +76,8 @@ async fn check_all(
 ) {
     let client = connect(server).await;
     rows(&client, &format!("set quorate.concurrency = {mode}")).await;
-    for (name, Probe { setup, call, count, expected }) in probes() {
+    for name in FUNCTIONS.lines() {
+        let Probe { setup, call, count, expected } = probe(name);
         let reset = "select pg_advisory_unlock_all(), setval('attempt', 1, false);
                      select pg_drop_replication_slot(slot_name) from pg_replication_slots";
         rows(&client, reset).await;
