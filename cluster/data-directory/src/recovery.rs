@@ -62,9 +62,6 @@ pub struct Order {
     /// The ids that the survivors skip afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip: Option<Skip>,
-    /// The Unix time of the command, in nanoseconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub given_at: Option<u64>,
 }
 
 impl Order {
@@ -127,8 +124,8 @@ pub struct Recovery {
     order: watch::Sender<Option<Order>>,
     /// Locked after `record`.
     withdrawal: Mutex<Option<Withdrawal>>,
-    /// An earlier order that counts on one of these was abandoned.
-    absent_survivors: Mutex<BTreeMap<u32, u64>>,
+    /// The nodes that were declared lost. An order that counts on one of them is out of date.
+    lost_nodes: Mutex<BTreeSet<u32>>,
 }
 
 impl Service for Recovery {
@@ -236,9 +233,9 @@ impl Recovery {
     ) -> Result<Arc<Recovery>, Exit> {
         let stored = Record::read(&directory.path)?;
         let (record, order) = (Mutex::new(stored.clone()), watch::Sender::new(None));
-        let absent_survivors = Mutex::new(directory.identity.absent_survivors.clone());
+        let lost_nodes = Mutex::new(directory.identity.lost_nodes.clone());
         let withdrawal = Mutex::default();
-        let recovery = Arc::new(Recovery { record, order, withdrawal, absent_survivors });
+        let recovery = Arc::new(Recovery { record, order, withdrawal, lost_nodes });
         rpc.register(ServiceId::RecoveryOrder, recovery.clone());
         let Some(mut record) = stored.filter(|one| one.progress == Progress::Ordered) else {
             return Ok(recovery);
@@ -256,7 +253,7 @@ impl Recovery {
         let Some(plan) = plan else {
             // A survivor that has not withdrawn would send its order again if it returned.
             let absent = abandon::absent_survivors(&recovery, &record.order);
-            recovery.note_absent(directory, &absent)?;
+            recovery.declare_lost(directory, &absent)?;
             recovery.forget(&directory.path)?;
             tracing::warn!(lost = ?record.order.lost, "abandoned the recovery");
             return Ok(recovery);
@@ -267,10 +264,7 @@ impl Recovery {
             LostIds::new(skip, &plan.sequences).write(&directory.path)?;
         }
         let lost = &record.order.lost;
-        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
-        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
-        // copied data directory, the file has a different cluster id.
-        directory.identity.lost_nodes.extend(lost);
+        recovery.declare_lost(directory, lost)?;
         tracing::warn!(?lost, sources = ?plan.sources, "continuing without a majority of the voters");
         let (path, identity) = (directory.path.clone(), directory.identity.clone());
         blocking(move || edit_log(&path, &identity, &plan)).await?;
@@ -292,16 +286,16 @@ impl Recovery {
         Ok(())
     }
 
-    fn note_absent(
+    fn declare_lost(
         &self,
         directory: &mut DataDirectory,
-        nodes: &BTreeSet<u32>,
+        lost: &BTreeSet<u32>,
     ) -> Result<(), Exit> {
-        let now = runtime::clock::machine_time().0;
-        let absent = || nodes.iter().map(|node| (*node, now));
-        crate::update(&directory.path, |identity| identity.absent_survivors.extend(absent()))?;
-        directory.identity.absent_survivors.extend(absent());
-        self.absent_survivors.lock().extend(absent());
+        crate::update(&directory.path, |identity| identity.lost_nodes.extend(lost))?;
+        // Add the lost nodes to the in-memory identity too. Do not reload it from the file: in a
+        // copied data directory, the file has a different cluster id.
+        directory.identity.lost_nodes.extend(lost);
+        self.lost_nodes.lock().extend(lost);
         Ok(())
     }
 
@@ -393,10 +387,9 @@ impl Recovery {
                 Err(format!("a recovery without nodes {:?} is in progress", record.order.lost))
             }
             Some(_) | None => {
-                let absent = self.absent_survivors.lock();
-                let is_abandoned = |node: &&u32| absent.get(node).copied() > order.given_at;
-                if let Some(node) = order.survivors.keys().find(is_abandoned) {
-                    return Err(format!("this recovery was abandoned without node {node}"));
+                let lost = self.lost_nodes.lock();
+                if let Some(node) = order.survivors.keys().find(|node| lost.contains(node)) {
+                    return Err(format!("node {node} was declared lost; add it to --lost"));
                 }
                 self.order.send_replace(Some(order));
                 Ok(OrderResponse::Stopping)

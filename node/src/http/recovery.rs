@@ -55,8 +55,7 @@ async fn execute(state: &RecoveryState, request: RecoveryRequest) -> Result<Prev
         let survivors = nodes.filter(|one| plan.survivors.contains(&one.node));
         let survivors = survivors.map(|one| (one.node, one.node_addr)).collect();
         tracing::warn!(?plan, "recovery accepted");
-        let given_at = Some(runtime::clock::machine_time().0);
-        state.recovery.begin(Order { lost, survivors, keep_later_commits, skip, given_at })?;
+        state.recovery.begin(Order { lost, survivors, keep_later_commits, skip })?;
     }
     Ok(plan)
 }

@@ -60,7 +60,7 @@ impl DetachRecovery {
         }
         let survivors = BTreeMap::from([(own, String::new())]);
         let record = Record {
-            order: Order { lost: peers, survivors, keep_later_commits, skip: None, given_at: None },
+            order: Order { lost: peers, survivors, keep_later_commits, skip: None },
             progress: Progress::Ordered,
             watermark,
             applied: entries,

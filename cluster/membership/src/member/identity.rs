@@ -1,7 +1,7 @@
 //! A node's durable identity: its cluster, id, role and data format. Stored as JSON in the data
 //! directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use protocol::ClusterVersion;
 use protocol::key::ShardMap;
@@ -57,10 +57,6 @@ pub struct Identity {
     /// their removal has been committed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost_nodes: BTreeSet<u32>,
-    /// The survivors without which a quorum recovery was abandoned, each with the Unix time of that in
-    /// nanoseconds. They stay members, but may still have the recovery's order.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub absent_survivors: BTreeMap<u32, u64>,
     /// Whether the node has joined or resynced, and may still lack some of its slots. It is not ready
     /// until it has gained them.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -121,7 +117,6 @@ impl Identity {
             hold_version: false,
             standby_of: None,
             lost_nodes: BTreeSet::new(),
-            absent_survivors: BTreeMap::new(),
             may_lack_slots: false,
             may_have_older_peers: false,
         }

@@ -143,13 +143,8 @@ async fn interrupted_recovery_is_abandoned_only_if_no_survivor_can_have_its_plan
     survivors[2].spawn();
     let has_asked = || survivors[2].log().contains("waiting for the other survivors").then_some(());
     assert!(poll(LIMIT, has_asked).is_some(), "{}", survivors[2].log());
-    // It sends the order several times meanwhile.
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    refuses(&survivors[0], "1", "no recovery is waiting");
-    // It is still a member, and can be a survivor of a new recovery.
-    let abandoned = recover(&survivors[2], "1", &["--abandon", "--wait", "60s"]);
-    assert_eq!(abandoned.code, Some(0), "{abandoned:?}\n{}", survivors[2].log());
-    plan(&survivors[2], "1");
+    plan(&survivors[0], &lost);
+    refuses(&survivors[0], &lost, "no recovery is waiting");
     survivors[2].kill();
     plan(&survivors[1], &lost);
     let done = recover(&survivors[1], &lost, &["--allow-data-loss", "--wait", "60s"]);
