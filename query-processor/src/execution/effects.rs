@@ -36,15 +36,19 @@ pub fn call(
     result
 }
 
-/// Calls a function that returns rows. PostgreSQL too computes all of them before the first fetch.
+/// Calls a function that returns rows. Without any, it has done nothing. PostgreSQL too computes all
+/// of them before the first fetch.
 pub fn call_set(
     environment: &StatementEnvironment,
     (name, arguments): (&str, &[Datum]),
     run: impl FnOnce() -> SqlResult<Vec<Row>>,
 ) -> SqlResult<Vec<Row>> {
     let effect = begin(environment, name, arguments)?;
-    record(environment, effect);
-    run()
+    let result = run();
+    if !result.as_ref().is_ok_and(Vec::is_empty) {
+        record(environment, effect);
+    }
+    result
 }
 
 fn begin(environment: &StatementEnvironment, name: &str, arguments: &[Datum]) -> SqlResult<Effect> {
@@ -60,21 +64,26 @@ fn begin(environment: &StatementEnvironment, name: &str, arguments: &[Datum]) ->
         // The statement is going to run again, which it still can.
         return Err(executor::locking::outdated());
     }
+    let may_stop_at_hot_key = match effect {
+        Effect::None | Effect::Repeatable | Effect::SessionLock => true,
+        Effect::SessionUnlock
+        | Effect::Descriptor
+        | Effect::Final
+        | Effect::FinalUnlessTransactional => false,
+    };
+    if !may_stop_at_hot_key {
+        environment.transaction.do_not_wait();
+    }
     Ok(effect)
 }
 
 /// Returns whether the effect outlasts the transaction and must not be repeated.
 fn record(environment: &StatementEnvironment, effect: Effect) -> bool {
-    let (may_stop_at_hot_key, may_retry, may_restart) = match effect {
-        Effect::None | Effect::Repeatable => (true, true, true),
-        Effect::SessionLock => (true, false, true),
-        Effect::SessionUnlock => (false, false, true),
-        Effect::Descriptor => (false, true, true),
-        Effect::Final | Effect::FinalUnlessTransactional => (false, false, false),
+    let (may_retry, may_restart) = match effect {
+        Effect::None | Effect::Repeatable | Effect::Descriptor => (true, true),
+        Effect::SessionLock | Effect::SessionUnlock => (false, true),
+        Effect::Final | Effect::FinalUnlessTransactional => (false, false),
     };
-    if !may_stop_at_hot_key {
-        environment.transaction.do_not_wait();
-    }
     if !may_retry {
         environment.session.set_may_retry(false);
     }

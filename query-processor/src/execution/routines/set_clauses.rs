@@ -90,11 +90,13 @@ impl<'a> SettingOverrides<'a> {
             || routine.security_definer
                 && catalog::privileges::is_superuser(&caller.catalog, routine.owner);
         let implied = implied_search_path(&caller.catalog, routine);
-        // A stored function may have a misspelt name, which has no effect.
-        let declared = routine.settings.iter().filter(|(name, _)| !is_misspelt(name));
-        for (name, value) in implied.iter().chain(declared) {
+        for (name, value) in implied.iter().chain(&routine.settings) {
             let value = session.with_settings(|settings| settings.completed(name, value));
-            let (name, value) = Settings::check(name, &value, superuser)?;
+            let (name, value) = match is_misspelt(name) {
+                // Only a stored function can have such a name. It sets a custom setting.
+                true => (name.to_ascii_lowercase(), value),
+                false => Settings::check(name, &value, superuser)?,
+            };
             if MODES.contains(&name.as_str()) {
                 let state = &caller.transaction.state;
                 settings.modes.get_or_insert((Arc::clone(state), state.is_read_only()));
