@@ -44,6 +44,7 @@ public final class Transactions {
     private static final String BEFORE_COMMIT = "SELECT pg_current_xact_id()::text, "
             + "current_setting('" + STATE + "'), set_config('" + STATE + "', '', false), "
             + "set_config('idle_in_transaction_session_timeout', '5s', true)";
+    private static final String REFUSED_COMMIT = "2D000";
     private static final Set<String> CONFLICTS = Set.of("40001", "40P01");
     private static final Set<String> OVERLOAD = Set.of("53000", "53300");
     private static final Set<String> WRONG_NODE = Set.of("25006", "25P03", "57P01", "57P02", "57P03", "57P05");
@@ -88,7 +89,8 @@ public final class Transactions {
                 connection.commit();
                 return result;
             } catch (SQLException | RuntimeException error) {
-                if (error instanceof TransactionEndedException || id == null && hasEnded(connection)) {
+                boolean isRefused = error instanceof SQLException && state((SQLException) error).equals(REFUSED_COMMIT);
+                if (error instanceof TransactionEndedException || id == null && (isRefused || hasEnded(connection))) {
                     // The setting may stay 'committed' in this session.
                     pool.evictConnection(connection);
                     throw new TransactionEndedException(error);

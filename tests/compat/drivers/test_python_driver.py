@@ -151,7 +151,9 @@ def test_a_failed_body_commits_nothing(
 
 
 @pytest.mark.parametrize("sql", ENDINGS)
-def test_a_body_that_has_ended_its_transaction_does_not_run_again(pool: quorate.Pool, sql: str) -> None:
+def test_a_body_that_has_ended_its_transaction_does_not_run_again(
+    pool: quorate.Pool, sql: str
+) -> None:
     with pytest.raises(psycopg.ProgrammingError, match="must not run COMMIT"):
         pool.transaction(lambda connection: connection.execute(f"{INSERT}; {sql}".encode()))
     assert count(pool) == 0
